@@ -52,7 +52,7 @@ impl Console {
         self.expect(reply)
     }
 
-    /// Waits until `text` appears after all that was matched before.
+    /// Waits until `text` appears in the output that follows the previous match.
     ///
     /// # Errors
     /// The text does not appear within the limit.

@@ -32,8 +32,8 @@ pub use release::Release;
 use test_kit::{Observation, Wait};
 pub use web::Web;
 
-/// The environment variables that make machines small, since tests run in parallel. They also keep the load of other
-/// tests from lengthening a cluster's timeouts.
+/// The environment variables for the tests' machines. They make machines small, since tests run in parallel. They also
+/// turn off overload detection, so that the load of other tests does not lengthen a cluster's timeouts.
 const SMALL_MACHINES: [(&str, &str); 3] =
     [("QEMU_MEMORY", "1024"), ("QEMU_CPU_COUNT", "1"), ("RMACHINE_OVERLOADED", "0")];
 
@@ -81,7 +81,7 @@ impl Workstation {
         Ok(Self { store: user.home.join(".rmachine"), user: Some(user), _dir: dir })
     }
 
-    /// Has the ordinary user install the archive of a release, and use it from now on.
+    /// Installs the archive of a release as the ordinary user, whose commands use that release from then on.
     ///
     /// # Errors
     /// There is no archive in `packages`, or the workstation is not [`Self::unprivileged`].
@@ -89,7 +89,8 @@ impl Workstation {
         self.user.as_mut().context("the workstation has no ordinary user")?.install(packages)
     }
 
-    /// Returns the ordinary user's home directory. Every method about that user needs [`Self::unprivileged`].
+    /// Returns the ordinary user's home directory. Like all methods that concern the ordinary user, it requires a
+    /// workstation created by [`Self::unprivileged`].
     #[must_use]
     pub fn home(&self) -> &Path {
         &self.user().home
@@ -103,7 +104,7 @@ impl Workstation {
         self.user().add_kubernetes()
     }
 
-    /// Has the ordinary user's machines run on `qemu-7`, `qemu-10` or `qemu-11`.
+    /// Makes the ordinary user's machines run on the QEMU release `name`: `qemu-7`, `qemu-10` or `qemu-11`.
     ///
     /// # Errors
     /// That QEMU is not among the installed reference programs.
@@ -296,7 +297,7 @@ impl Outcome {
     }
 }
 
-/// `ssh`, `scp` or `sftp` of OpenSSH, with this key and none of the user's settings.
+/// Builds a command for OpenSSH's `ssh`, `scp` or `sftp` that uses this key and ignores the user's settings.
 #[must_use]
 pub fn stock_client(program: &str, key: &Path) -> Command {
     let mut command = Command::new(program);
@@ -324,9 +325,10 @@ pub fn ran(command: &mut Command) -> Result<Outcome> {
     })
 }
 
-/// Polls until the condition holds or the limit is over.
+/// Polls until the condition holds or `limit` has passed.
 ///
-/// The pauses grow: each poll takes processor time from the emulated machines that it waits for.
+/// The pauses between polls grow, because each poll takes CPU time from the emulated machines that the test is waiting
+/// for.
 ///
 /// # Errors
 /// The condition does not hold within the limit.

@@ -339,7 +339,7 @@ impl Running<'_> {
         ran(self.client("ssh").args(["-p", &self.ssh.to_string(), "-l", user, "127.0.0.1", command]))
     }
 
-    /// Types these lines into a login shell at a terminal of its own, and returns what it showed.
+    /// Types these lines into a login shell on a new terminal, and returns the terminal's output.
     ///
     /// # Errors
     /// There is no ssh client.

@@ -7,7 +7,7 @@ use anyhow::{Context, Result, ensure};
 
 use crate::{Plain, Workstation};
 
-/// The timeout for rejecting a config. That takes about 6 s on an idle computer.
+/// The timeout for a config to be rejected. A rejection takes about 6 s on an idle computer.
 const LIMIT: Duration = Duration::from_secs(60);
 
 /// A config that was refused.
@@ -28,7 +28,8 @@ pub fn bad_config(name: &str) -> Result<String> {
     std::fs::read_to_string(&path).with_context(|| format!("no {}", path.display()))
 }
 
-/// Passes a config to `rmachine create`. If `create` rejects it before booting, also boots a plain machine with it.
+/// Returns the messages with which `rmachine create` and a machine's console reject a config. If `create` rejects the
+/// config before booting, a plain machine is booted with it to get the console's message.
 ///
 /// # Errors
 /// The config is not rejected in time, or something is left behind.

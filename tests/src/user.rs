@@ -10,7 +10,8 @@ use std::process::{Command, Stdio};
 use anyhow::{Context, Result};
 use test_kit::installed;
 
-/// The uid and gid that the tests switch to from root. Images do not use this id, so a mix-up is noticed.
+/// The uid and gid that the tests switch to from root. Images do not use this id, so a test notices if it is confused
+/// with an id from an image.
 const ID: u32 = 4321;
 const CURRENT_QEMU: &str = "qemu-10";
 
@@ -95,7 +96,8 @@ impl User {
         Ok(programs)
     }
 
-    /// Makes a sibling of the image or of rmachine readable for the user, at the same relative location.
+    /// Makes a file or directory that is next to the image or to rmachine readable for the user, at the same relative
+    /// location.
     pub(crate) fn add_neighbour(&self, path: &Path) -> Result<()> {
         reachable(path, self.home.parent().context("a directory")?).map(drop)
     }

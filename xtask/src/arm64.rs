@@ -13,8 +13,9 @@ use crate::{cargo, cross, current_docker, setup};
 
 const ARCH: Arch = Arch::Arm64;
 
-/// The crates with architecture-specific code or numbered system calls. `tidy` confines such code to these crates. They
-/// must not depend on C code, which would need the cross compiler and take minutes.
+/// The crates that every run type-checks for arm64, because they have architecture-specific code or numbered system
+/// calls. `tidy` confines such code to these crates. They must not depend on C code, which would need the cross
+/// compiler and take minutes.
 pub(crate) const CHECKED: &[&str] = &[
     "engine/engine-runtime",
     "engine/engine-shim",
@@ -52,8 +53,8 @@ pub(crate) fn filterset() -> String {
 
 /// Builds the command `cargo nextest VERB` for the unit tests of the engine and the store.
 ///
-/// These tests are unoptimised. Their dependencies enable further features, so they could share little with the image's
-/// build.
+/// These tests are built without optimisation. An optimised build could reuse little of the image's build anyway,
+/// because the tests' dependencies enable further features.
 pub(crate) fn nextest(verb: &str) -> Result<Command> {
     cross::prepare(ARCH)?;
     let mut tests = programs::cargo(ARCH, &cargo::root(), &cargo::target_dir())?;

@@ -1,12 +1,12 @@
 //! Implements `cargo xtask test` and `ci`, which run the static checks and then the unit, contract and system tests.
 //!
-//! Compiling is most of a full run, so the tests link with the optimised libraries of the image,
-//! and run the programs that ship. `rustc-for-tests` leaves the tests themselves unoptimised, and has clippy compile them.
-//! Every target is compiled as a test too, which lints all code.
+//! Compiling is most of a full run, so the tests link with the optimised libraries of the image, and run the programs
+//! that ship. `rustc-for-tests` leaves the tests themselves unoptimised, and compiles them with clippy. Every target is
+//! compiled as a test too, so all code gets linted.
 //!
 //! The pure crates' unit tests come first, and end the run if they fail. Tests of daemons and machines often wait, so
-//! the other unit tests are compiled in the background. That build has idle priority, because emulated machines that
-//! are short of CPU spend it all on heartbeats.
+//! the other unit tests are compiled in the background. That build has idle priority, because an emulated machine that
+//! is short of CPU time spends all of it on heartbeats.
 
 mod catalog;
 mod doc_examples;
@@ -32,7 +32,8 @@ use crate::background::Background;
 use crate::progress::Progress;
 use crate::{arm64, cargo, docs, image, quick, setup, tidy, toolchain};
 
-/// Cargo's flags for the targets of each ring. Contract and system tests are in their crates' `tests/` directories.
+/// Cargo's flags that select the targets of the unit tests. `INTEGRATION` selects the contract and system tests, which
+/// are in their crates' `tests/` directories.
 const UNIT: &[&str] = &["--workspace", "--all-targets"];
 const INTEGRATION: &[&str] = &["--workspace", "--test", "*"];
 
@@ -267,8 +268,9 @@ fn prepare_machines(args: &Args, tests: &[Test], runner: &mut Runner) -> Result<
     Ok(())
 }
 
-/// Returns cargo's flags for the pure crates. Two programs are added to enable the same features as the whole
-/// workspace, which `tidy` checks. The programs have no library, so `--lib` does not compile them.
+/// Returns cargo's flags that select the pure crates. They also select two programs, so that dependencies get the same
+/// features as in a build of the whole workspace; `tidy` checks this. The programs have no library, so `--lib` does not
+/// compile them.
 pub(crate) fn pure_packages() -> Vec<&'static str> {
     tidy::PURE.iter().chain(&["hostbox", docs::MANUAL_PAGES]).flat_map(|name| ["--package", *name]).collect()
 }

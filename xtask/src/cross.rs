@@ -28,8 +28,8 @@ pub(crate) fn prepare(arch: Arch) -> Result<()> {
     library(arch, "build", &programs::sysroot(&cargo::target_dir()))
 }
 
-/// Gets what is missing to type-check crates without C code for `arch`, and returns the compiler's flags. The
-/// library's metadata is enough for that, and takes less time than its code.
+/// Installs whatever is missing to type-check crates without C code for `arch`, and returns the compiler's flags. A
+/// type check needs only the standard library's metadata, which is faster to build than its code.
 pub(crate) fn prepare_check(arch: Arch) -> Result<String> {
     let sysroot = cargo::target_dir().join("sysroot-check");
     library(arch, "check", &sysroot)?;

@@ -110,7 +110,8 @@ pub(crate) fn dockerd() -> Result<PathBuf> {
     debian13("debian13", &["docker.io", "containerd"], "usr/sbin/dockerd")
 }
 
-/// Debian 13's Podman with crun. engine-bench lays their libraries over `/usr`, in a mount namespace of its own.
+/// Installs Debian 13's Podman with crun, and returns Podman's path. To run them, engine-bench overlays their libraries
+/// on `/usr` in a private mount namespace.
 pub(crate) fn podman() -> Result<PathBuf> {
     let packages = "podman crun conmon netavark golang-github-containers-common golang-github-containers-image libc6 \
         libgpgme11t64 libassuan9 libgpg-error0 libsubid5 libglib2.0-0t64 libatomic1 libyajl2 libseccomp2";

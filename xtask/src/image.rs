@@ -103,8 +103,8 @@ pub(crate) fn build_also(args: &Args, also: &[&str], progress: &mut Progress) ->
     Ok(release)
 }
 
-/// Downloads a release's Debian packages in advance, since that mostly waits for servers. The assembly retries failed
-/// downloads.
+/// Downloads a release's Debian packages in advance, since downloading mostly waits for servers and can overlap with
+/// other work. Failed downloads are retried later, when the image is assembled.
 pub(crate) fn prefetch(flavor: Flavor, arch: Arch, series: Series) {
     if let Err(error) = images::fetch(&package_cache(), flavor, arch, series, &|what| eprintln!("    {what}"))
     {

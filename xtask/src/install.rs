@@ -62,8 +62,8 @@ pub(crate) fn run(args: &Args) -> Result<()> {
     Ok(())
 }
 
-/// Installs the files by copying them all and then renaming them. So a full disk leaves the earlier installation
-/// intact, and running programs can be replaced.
+/// Installs the files by first copying them all under temporary names, and then renaming them. This way a full disk
+/// leaves the earlier installation intact, and running programs can be replaced.
 fn copy(programs: &Path, built: &[(Flavor, PathBuf)], prefix: &Path) -> Result<()> {
     let images = staging_in(&prefix.join(IMAGES))?;
     for (flavor, image) in built {

@@ -1,5 +1,5 @@
-//! `cargo xtask new-kernel`: gives a finished release Debian's newest kernel, and publishes it. No program of the
-//! product is compiled, and a run that finds nothing new changes nothing, so a timer may call it.
+//! `cargo xtask new-kernel`: gives a finished release Debian's newest kernel, and publishes it. The task is safe to run
+//! from a timer: it compiles no program of the product, and changes nothing if there is no new kernel.
 
 use std::ffi::OsString;
 use std::path::PathBuf;

@@ -1,6 +1,7 @@
 //! Builds the image with Debian unstable's GCC, glibc and Rust, for the long test that boots it.
 //!
-//! The compilers run in a chroot, which needs root. It is unpacked again for each build, because the suite changes daily.
+//! The compilers run in a chroot, which needs root. The chroot is unpacked again for each build, because Debian
+//! unstable changes daily.
 
 use std::fs;
 use std::path::Path;

@@ -1,7 +1,8 @@
 //! Checks the prerequisites for building and running rmachine on any Linux, before the long build. `setup` handles the
 //! tests' packages.
 //!
-//! Each need is probed, so it does not matter where a program came from. Package names serve only to install it.
+//! Each prerequisite is probed directly, so it does not matter how a program was installed. Package names are used only
+//! to install what is missing.
 
 use std::fs;
 use std::process::Command;

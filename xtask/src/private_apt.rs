@@ -11,8 +11,8 @@ use crate::cargo;
 
 const KEYRING: &str = "/usr/share/keyrings/debian-archive-keyring.gpg";
 
-/// Replaces `dir` with the files of all packages that `apt-get WORDS…` downloads from `suites`. `dir/apt` exists until
-/// that is complete.
+/// Replaces `dir` with the files of all packages that `apt-get WORDS…` downloads from `suites`. The subdirectory
+/// `dir/apt` exists only while unpacking is incomplete.
 pub(crate) fn unpack(dir: &Path, suites: &[&str], words: &[&str]) -> Result<()> {
     let mut mirrors = Command::new("apt-get");
     let mirrors = cargo::output(mirrors.args(["indextargets", "--format", "$(REPO_URI)", "Label: Debian"]))?;

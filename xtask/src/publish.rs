@@ -1,8 +1,8 @@
 //! Implements `cargo xtask publisher`, which sets where releases are published, and `publish`, which uploads a release
 //! to GitHub.
 //!
-//! The address and the public keys are stored in the source tree, because that is all that `cargo install` has access
-//! to.
+//! The address and the public keys are stored in the source tree, because a build by `cargo install` has access to
+//! nothing else.
 
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -49,7 +49,8 @@ impl Qemu {
         setup::references_dir().join(self.name).join("bin")
     }
 
-    /// Unpacks this QEMU release if it is missing. An arm64 computer tests with its own QEMU.
+    /// Unpacks this QEMU release if it is missing. Does nothing on an arm64 computer, where the tests use the
+    /// computer's own QEMU.
     pub(crate) fn install(&self) -> Result<()> {
         let links = setup::references_dir().join("usr/bin");
         let link = links.join(self.name);

@@ -2,7 +2,8 @@
 //! systems, the image for `rmachine image pull`, and a bill of materials. The source code and a signed list of digests
 //! complete the release.
 //!
-//! Dates are the commit's and names are sorted, so that the same source under the same key gives the same bytes.
+//! All files carry the commit's date and are sorted by name, so that the same source and the same key give identical
+//! bytes.
 
 mod copyright;
 mod flat;
@@ -91,7 +92,7 @@ pub(crate) fn run(args: &Args) -> Result<()> {
     Ok(())
 }
 
-/// Packs the image, programs and manual pages that are there already, for tests. It downloads no sources.
+/// Packs the image, programs and manual pages that have already been built, for tests. It downloads no sources.
 pub(crate) fn pack_built() -> Result<()> {
     pack(&[Arch::NATIVE], &Sources::NONE, &default_dir())
 }
@@ -289,7 +290,8 @@ fn debian_package(parts: &Parts, root: &Path, output: &Path) -> Result<()> {
     fs::remove_dir_all(info).context("could not remove the package's own part")
 }
 
-/// The size as Debian's policy counts it, which unlike `du` does not depend on the filesystem.
+/// Returns the installed size in KiB as Debian's policy counts it. Unlike the result of `du`, it does not depend on the
+/// filesystem.
 fn installed_kib(path: &Path) -> Result<u64> {
     let metadata = fs::symlink_metadata(path)?;
     if !metadata.is_dir() {
@@ -317,7 +319,8 @@ fn archive(parts: &Parts, roots: &[&PathBuf], output: &Path) -> Result<()> {
     tar(&parts.staging, &name, &parts.date, &output.join(format!("{name}.tar.gz")))
 }
 
-/// Writes the directory `name` in `parent` to a compressed archive that does not depend on the builder.
+/// Packs the directory `name` in `parent` into a compressed archive. The archive is the same on whichever computer it
+/// is built.
 fn tar(parent: &Path, name: &str, date: &str, file: &Path) -> Result<()> {
     normalize_modes(&parent.join(name))?;
     let mut tar = Command::new("tar");

@@ -92,7 +92,7 @@ pub(crate) fn references_dir() -> PathBuf {
     cargo::target_dir().join("references")
 }
 
-/// PATH with the current QEMU in front, and the reference programs behind everything else.
+/// Returns `PATH` with the current QEMU's directory prepended, and the directories of the reference programs appended.
 pub(crate) fn path_with_references() -> std::ffi::OsString {
     let path = std::env::var_os("PATH").unwrap_or_default();
     let references = references_dir();
@@ -144,8 +144,8 @@ fn apt(words: &[&str]) -> Result<()> {
     cargo::run(&mut command)
 }
 
-/// Returns the names of the installed packages and the names that they provide, since a later release of Debian may
-/// have renamed a package.
+/// Returns the names of the installed packages, and the names that those packages provide. Provided names count because
+/// a later release of Debian may have renamed a package.
 fn installed(listing: &str) -> BTreeSet<&str> {
     let names =
         listing.lines().filter_map(|line| line.strip_prefix("installed ")).flat_map(|line| line.split(','));

@@ -1,8 +1,9 @@
-//! `cargo xtask startup-order`: records which functions of hostbox the boot of a cluster's member runs, so that
-//! `images/hostbox/real-ld` can link them side by side.
+//! `cargo xtask startup-order`: records which functions of hostbox run while a cluster member boots, so that
+//! `images/hostbox/real-ld` can link them next to each other.
 //!
 //! If these functions are scattered, a machine decompresses and caches several times their size. The list omits the
-//! functions' hashes, so it survives most changes. An outdated name causes no error, so CI counts the outdated names.
+//! hashes in the functions' names, so it survives most changes. The linker silently ignores an outdated name, so CI
+//! counts the outdated names.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;

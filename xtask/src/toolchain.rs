@@ -1,6 +1,6 @@
-//! Decides whether lints and formatting are enforced. Each Rust release changes both, so they fail a run only with the
-//! release that the project names as its `rust-version`. Any other toolchain builds and tests the project, and shows
-//! its findings as warnings.
+//! Decides whether lints and formatting are enforced. Each Rust release changes both, so findings fail a run only on
+//! the release that the project names as its `rust-version`. Any other toolchain builds and tests the project, and
+//! shows its findings as warnings.
 
 use std::process::Command;
 use std::sync::LazyLock;

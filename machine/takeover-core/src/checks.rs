@@ -33,7 +33,8 @@ pub fn architecture(facts: &Facts, requested: Option<Arch>) -> Result<Arch, Obst
     }
 }
 
-/// Fails if kexec is certain to fail. Only an attempt shows whether a locked-down kernel trusts our kernel's signature.
+/// Fails if kexec is certain to fail. A locked-down kernel passes this check, because only an attempt can show whether
+/// it trusts our kernel's signature.
 pub fn kexec(facts: &Facts) -> Result<(), Obstacle> {
     if facts.has("container") {
         let hint = "use a virtual machine or a real computer, or leave out `--hostos`";
@@ -49,8 +50,8 @@ pub fn kexec(facts: &Facts) -> Result<(), Obstacle> {
     }
 }
 
-/// Returns the smallest flavor that may suit the server. If that is `vm` and it lacks a needed driver, `metal` is tried
-/// next.
+/// Returns the smallest image flavor that may suit the server. If that is `vm` and the `vm` image lacks a needed
+/// driver, the caller tries `metal` next.
 #[must_use]
 pub fn smallest_flavor(facts: &Facts) -> Flavor {
     if facts.has("virtual") && !has_secure_boot(facts) { Flavor::Vm } else { Flavor::Metal }

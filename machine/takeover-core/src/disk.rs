@@ -34,7 +34,7 @@ pub struct Choice {
     pub disk: Disk,
     /// The mount points of the filesystems that are wholly or partly on the disk.
     pub mounts: Vec<String>,
-    /// The other disks of the old system, from which the firmware might still boot it.
+    /// The old system's other disks. The firmware might still boot the old system from one of them.
     pub others: Vec<String>,
 }
 

@@ -70,7 +70,8 @@ impl Facts {
     }
 }
 
-/// The modules in a field. A driver that is built in may show only its own name.
+/// Converts the driver names in a field of the survey to kernel module names. This is needed because a built-in driver
+/// may show only its driver name, which can differ from its module's name.
 pub(crate) fn modules(field: &str) -> Vec<String> {
     let module = |driver: &str| match driver {
         "sd" => "sd_mod".to_owned(),

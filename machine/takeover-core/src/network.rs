@@ -15,7 +15,7 @@ use crate::{Facts, Obstacle};
 const PREFIX: &str = "/etc/systemd/network/70-kept-";
 /// The maximum depth of stacked links, which allows a VLAN on a bridge on a VLAN on a bond on a card.
 const DEPTH: usize = 5;
-/// The metric for a gateway that the old system ignored, so that it is never preferred.
+/// The route metric for a gateway that the old system ignored. It is high so that this gateway is never preferred.
 const LAST_METRIC: u32 = 65535;
 const USUAL_RULES: [&str; 3] = ["from all lookup local", "from all lookup main", "from all lookup default"];
 
@@ -140,7 +140,8 @@ impl Old<'_> {
         of_routes.chain(link["mtu"].as_u64()).min().into()
     }
 
-    /// Returns the DHCP options that use only those parts of a lease that the old system used.
+    /// Returns networkd's DHCP options for a link. They make the new system use the same parts of a lease (routes and
+    /// name servers) that the old system used.
     fn lease_options(&self, link: &Value) -> String {
         let routes = || self.routes[0].iter().filter(|route| route["dev"] == link["ifname"]);
         if let Some(route) = routes().find(|route| route["dst"] == "default") {
@@ -155,8 +156,8 @@ impl Old<'_> {
         }
     }
 
-    /// Returns the settings that keep the old DHCP client id. networkd identifies itself by a DUID, and a server may
-    /// grant the same address only to the same id.
+    /// Returns the settings that keep the old system's DHCP client id. networkd would otherwise identify itself by a
+    /// new DUID, and the server might then grant a different address.
     fn client_id(&self, link: &Value) -> Option<String> {
         let index = link["ifindex"].to_string();
         let [_, hex] = self.facts.rows("client-id").find(|[own, _]| *own == index)?;

@@ -91,8 +91,8 @@ pub fn peer_pid(socket: BorrowedFd<'_>) -> io::Result<Option<i32>> {
     Ok((pid != 0).then_some(pid))
 }
 
-/// Sets the backlog of those `descriptors` of another process that are listening sockets. It takes the right to
-/// trace that process: under Yama's `ptrace_scope=1`, only its ancestors have it.
+/// Sets the backlog of those `descriptors` of another process that are listening sockets. This needs the right to trace
+/// that process. Under Yama's `ptrace_scope=1`, only the process's ancestors have that right.
 pub fn set_backlogs(pid: i32, descriptors: &[RawFd], backlog: i32) -> io::Result<()> {
     let process = pidfd_open(pid_of(pid)?, PidfdFlags::empty())?;
     for &descriptor in descriptors {
@@ -108,7 +108,7 @@ pub fn set_backlogs(pid: i32, descriptors: &[RawFd], backlog: i32) -> io::Result
     Ok(())
 }
 
-/// Lets another process open `count` files, or as many as this one's hard limit allows.
+/// Sets another process's limit on open files to `count`, or to this process's hard limit if that is lower.
 pub fn set_descriptor_limit(pid: i32, count: u64) -> io::Result<()> {
     let maximum = getrlimit(Resource::Nofile).maximum;
     let limit = Rlimit { current: Some(maximum.map_or(count, |it| it.min(count))), maximum };
@@ -116,7 +116,7 @@ pub fn set_descriptor_limit(pid: i32, count: u64) -> io::Result<()> {
     Ok(())
 }
 
-/// Keeps the processes that this one starts among its descendants, although they daemonize.
+/// Keeps the processes that this process starts among its descendants, even if they daemonize.
 pub fn adopt_descendants() -> io::Result<()> {
     Ok(nix::sys::prctl::set_child_subreaper(true)?)
 }
@@ -146,7 +146,8 @@ impl AsFd for WriteWatch {
     }
 }
 
-/// A descriptor that is readable from an event until it is cleared. It does not identify the event.
+/// A descriptor that becomes readable when an event occurs, and stays readable until it is cleared. It does not
+/// identify the event.
 #[derive(Debug)]
 pub struct Notifications {
     fd: OwnedFd,
@@ -196,12 +197,13 @@ impl AsFd for Notifications {
     }
 }
 
-/// Makes the empty `target` share the contents of `source`. Fails unless the filesystem can (btrfs, XFS).
+/// Makes the empty file `target` share the blocks of `source`. Fails unless the filesystem supports this, as btrfs and
+/// XFS do.
 pub fn clone_file(source: &File, target: &File) -> io::Result<()> {
     Ok(rustix::fs::ioctl_ficlone(target, source)?)
 }
 
-/// Opens a directory only to look names up in it, which needs no right to read it.
+/// The flag that opens a directory only for looking up names in it, which needs no read permission.
 pub const SEARCH_ONLY: OFlag = OFlag::O_PATH;
 
 /// A directory of sockets whose path may exceed the 107 bytes that a socket address allows.
@@ -238,7 +240,8 @@ pub fn total_memory() -> Option<u64> {
     Some(total.trim().strip_suffix("kB")?.trim().parse::<u64>().ok()? >> 10)
 }
 
-/// How many threads run or wait for a CPU at this moment, the caller included, and how many CPUs they share.
+/// Returns the number of threads that are running or waiting for a CPU at this moment, including the caller, and the
+/// number of CPUs that they share.
 pub fn runnable_threads_and_cpus() -> Option<(usize, usize)> {
     let figures = fs::read_to_string("/proc/stat").ok()?;
     let threads = figures.lines().find_map(|line| line.strip_prefix("procs_running "))?.parse().ok()?;

@@ -11,7 +11,8 @@ use swarm_tests::Node;
 
 use crate::Tab;
 
-/// The command that starts Chromium. These tests run as root, for whom Chromium has no sandbox.
+/// The command that starts Chromium. Its sandbox is disabled because these tests run as root, for whom the sandbox does
+/// not work.
 const START: &str = "exec chromium --headless --no-sandbox --disable-gpu --disable-quic --no-first-run --disable-sync \
     --disable-background-networking --disable-component-update --disable-dev-shm-usage --disable-extensions \
     --no-startup-window --hide-scrollbars --user-data-dir=profile --remote-debugging-pipe 3<&0 4>&1 >chromium.log 2>&1";

@@ -46,7 +46,8 @@ impl Tab<'_> {
         self.eval(&format!("until(() => !match({selector:?}, {pattern:?}))"));
     }
 
-    /// Waits until the page shows `count` problems. A full disk is not counted, since the nodes share this host's disk.
+    /// Waits until the page shows `count` problems. A problem about a full disk is not counted, since the nodes share
+    /// this host's disk, which may really be almost full.
     #[track_caller]
     pub fn sees_problems(&self, count: usize) {
         self.sees("h1", "attention");
@@ -101,7 +102,7 @@ impl Tab<'_> {
         );
     }
 
-    /// Checks contrast, width, and that a screen reader has a name for every control.
+    /// Checks the page's colour contrast and width, and that every control has a name for screen readers.
     #[track_caller]
     pub fn audit(&self) {
         assert_eq!(self.eval("settled().then(visualFaults)"), json!([]));

@@ -6,7 +6,8 @@ use std::{fs, io};
 
 use engine_image::archive::{ExtractOptions, NoWatch, Reader, extract};
 
-/// Repairs the headers' checksums, which would otherwise reject every mutated header.
+/// Repairs the checksums of the tar headers. Otherwise every header that the fuzzer has mutated would be rejected for
+/// its checksum.
 fn with_checksums(archive: &[u8]) -> Vec<u8> {
     let mut archive = archive.to_vec();
     for header in archive.chunks_exact_mut(512).filter(|block| block[257..262] == *b"ustar") {

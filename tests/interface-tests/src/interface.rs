@@ -1,7 +1,7 @@
 //! Lists everything that other crates can rely on, as lines of the form `PATH FACT`.
 //!
-//! A fact names our types by a public path. A later release may prefer another path, after a type has moved or was
-//! renamed, so the paths in a recorded fact are resolved again before it is compared.
+//! A fact refers to our types by one of their public paths. After a type was moved or renamed, a later release may
+//! prefer another path. So the paths in a recorded fact are resolved again before the fact is compared.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -10,7 +10,7 @@ use crate::modules::{Declaration, ItemId, ModuleId, Sources, is_public};
 pub(crate) enum Target {
     Module(ModuleId),
     Item(ItemId),
-    /// The path of something whose source is not read: in another project's crate, or generated.
+    /// The path of an item whose source is not read, because the item is generated or is in another project's crate.
     Foreign(Vec<String>),
 }
 
@@ -51,7 +51,8 @@ impl<'a> Resolver<'a> {
         Some(self.behind_alias(target))
     }
 
-    /// Resolves `type Old = New` like a re-export, because an alias can be deprecated and a `use` cannot.
+    /// Follows a type alias such as `type Old = New` to its target, as if it were a re-export. A renamed type keeps its
+    /// old name through an alias, because an alias can be deprecated and a `use` cannot.
     fn behind_alias(&mut self, target: Target) -> Target {
         if let Target::Item(id) = target
             && let (module, Item::Type(alias)) = &self.sources.items[id]

@@ -43,8 +43,8 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    /// Installs Kubernetes on the first manager, which makes the other nodes join; the step `nodes` waits for them.
-    /// Skips the test if a program is missing.
+    /// Installs Kubernetes on the first manager, which makes the other nodes join. It does not wait for them; the test
+    /// step `nodes` does that. Skips the test if a program is missing.
     #[must_use]
     pub fn start(managers: usize, workers: usize, settings: Settings) -> Option<Self> {
         let cluster = Self::provision(managers, workers)?;
@@ -179,7 +179,8 @@ impl Cluster {
         true
     }
 
-    /// The workstation's home. `sh workstation PROGRAM` in it runs a program there.
+    /// Returns the workstation's home directory. From that directory, `sh workstation PROGRAM` runs a program on the
+    /// workstation.
     #[must_use]
     pub fn dir(&self) -> &Path {
         self.dir.path()

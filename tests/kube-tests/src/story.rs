@@ -5,7 +5,8 @@ use std::process::Command;
 use std::sync::Mutex;
 use std::time::Instant;
 
-/// The steps that work on any cluster of two nodes or more, and do not disturb each other. The slowest come first.
+/// The steps that work on any cluster of two nodes or more, and do not disturb each other. The slowest steps come
+/// first.
 pub const EVERYDAY: &[&str] = &[
     "eviction", "metrics", "policies", "helm", "rollout", "services", "volumes", "streams", "probes", "dns",
     "jobs", "mounts", "limits", "balancer", "docker", "secrets",

@@ -1,8 +1,8 @@
 //! Measures how long an empty computer takes from power-on to being an installed member, for `cargo xtask bench --only
 //! install`.
 //!
-//! The baseline is two plain boots through the firmware, because an installation needs two boots. They start from the
-//! installed disk and end at the first line that PID 1 prints.
+//! The baseline is two plain boots through the firmware, because an installation needs two boots. Each baseline boot
+//! starts from the installed disk and ends at the first line that PID 1 prints.
 
 use std::time::{Duration, Instant};
 

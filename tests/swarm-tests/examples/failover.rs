@@ -1,8 +1,8 @@
 //! Measures how long requests to a published port fail after a machine that runs one of the service's tasks is killed.
 //! Prints JSON.
 //!
-//! `cargo xtask bench --only mesh` runs it. A request fails unless it is answered within 200 ms, so a client that would
-//! succeed by repeating its SYN counts as failed.
+//! `cargo xtask bench --only mesh` runs it. A request counts as failed unless it is answered within 200 ms, even if the
+//! client would eventually succeed by repeating its SYN.
 
 use std::io::{self, Read, Write};
 use std::net::{Ipv4Addr, TcpStream};

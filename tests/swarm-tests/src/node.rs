@@ -17,7 +17,8 @@ tar -c . | docker import -c 'CMD ["sh"]' -c 'ENV PATH=/bin' - busybox"#;
 /// The number of lines of the daemons' log that a failing test prints.
 const LOG_LINES: usize = 30;
 
-/// A host. Its data root is `root` in [`Node::dir`], its exec root its own `/run/docker`.
+/// A simulated host. Its data root is the directory `root` in [`Node::dir`], and its exec root is its private
+/// `/run/docker`.
 pub struct Node {
     /// The node's host name.
     pub name: String,

@@ -30,8 +30,8 @@ impl Authority {
         &self.dir
     }
 
-    /// Writes `NAME.pem` and `NAME-key.pem` for a host name or address, with an organizational unit unless that is
-    /// empty. Returns the two paths.
+    /// Issues a certificate for a host name or address, and writes it to `NAME.pem` and its key to `NAME-key.pem`.
+    /// `unit` is the organizational unit, and is omitted if empty. Returns the two paths.
     pub fn issue(&self, name: &str, unit: &str, host: &str) -> (PathBuf, PathBuf) {
         let mut params = CertificateParams::new(vec![host.to_owned()]).expect("a host");
         params.distinguished_name.push(DnType::CommonName, name);

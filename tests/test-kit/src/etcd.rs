@@ -83,7 +83,8 @@ impl Etcd {
         self.daemon.kill_and_wait();
     }
 
-    /// Kills the server, runs a shell script beside its directory `data`, and starts the server again.
+    /// Kills the server, runs a shell script in the directory that contains the server's `data` directory, and starts
+    /// the server again.
     ///
     /// # Panics
     /// The script fails, or the server is not serving within 30 s.

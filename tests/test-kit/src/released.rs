@@ -9,7 +9,8 @@ use std::io;
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 
-/// The size of Debian 12's busybox-static. A smaller program is padded; a larger one does not fit into the disks.
+/// The size of Debian 12's busybox-static, which the recorded disks have room for. A smaller busybox is padded to this
+/// size, and a larger busybox does not fit.
 const BUSYBOX_BYTES: usize = 1_982_256;
 
 /// A file that was recorded from a release.

@@ -52,7 +52,8 @@ pub struct Wait {
     limit: Duration,
     shortest_pause: Duration,
     longest_pause: Duration,
-    /// The time waited so far is divided by this number to get a pause, within the shortest and longest pause.
+    /// The divisor for backing off. Each pause is the time waited so far divided by this number, clamped between the
+    /// shortest and the longest pause.
     divisor: u32,
 }
 
@@ -70,8 +71,8 @@ impl Wait {
         self.backing_off_ms(pause, pause, 1)
     }
 
-    /// Makes each pause a fraction of the time waited so far. Use it for polls that take CPU time away from what they
-    /// wait for.
+    /// Makes each pause a fraction of the time waited so far. Use it if polling takes CPU time away from the work that
+    /// is being waited for.
     #[must_use]
     pub const fn backing_off_ms(self, shortest: u64, longest: u64, divisor: u32) -> Self {
         let shortest_pause = Duration::from_millis(shortest);

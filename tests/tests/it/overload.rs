@@ -1,4 +1,5 @@
-//! Runs the demo, and a swarm of one machine, beside eight busy loops per two cores. They may be slow, but must not fail.
+//! Runs the demo and a one-machine swarm while eight busy loops run for every two cores. The demo and the swarm may be
+//! slow, but must not fail.
 
 use std::process::Command;
 use std::time::{Duration, Instant};
@@ -136,8 +137,8 @@ fn busy_loops() -> Result<Vec<Daemon>> {
     (0..count).map(|_| busy_loop()).collect()
 }
 
-/// Starts a busy loop that ends with this process. Like each QEMU it has its own session, since Linux may divide the
-/// CPUs between sessions first.
+/// Starts a busy loop that ends with this process. The loop gets its own session, as each QEMU does. Linux may divide
+/// the CPUs between sessions first, so loops in a single session would compete too little.
 fn busy_loop() -> Result<Daemon> {
     let script = format!("while [ -d /proc/{} ] && [ -d /proc/$PPID ]; do :; done", std::process::id());
     Ok(Daemon::spawn(Command::new("setsid").args(["--wait", "sh", "-c", &script]))?)

@@ -18,7 +18,8 @@ const PREPARE: &str = r#"
     for name in sh httpd ip ping sleep timeout wget; do ln -s busybox root/bin/$name; done
     tar -C root -cf tools.tar ."#;
 
-/// A card with two ports and a single one on the same hub, a SCSI controller without disks, and a disk.
+/// QEMU's arguments for the server's hardware: a network card with two ports and a card with one port, all on the same
+/// hub, plus a SCSI controller without disks, and a disk.
 const HARDWARE: &str = "-device pcie-root-port,id=riser,chassis=1 \
     -netdev hubport,id=a,hubid=0 -device virtio-net-pci,netdev=a,romfile=,bus=riser,addr=0.0,multifunction=on \
     -netdev hubport,id=b,hubid=0 -device virtio-net-pci,netdev=b,romfile=,bus=riser,addr=0.1 \

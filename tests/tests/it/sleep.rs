@@ -154,7 +154,7 @@ fn clock_is_right(here: &Workstation) -> Result<()> {
     Ok(())
 }
 
-/// Waits until the machine sleeps, and returns the length of its reports at that moment.
+/// Waits until the machine sleeps, and returns the length in bytes of its report log at that moment.
 fn falls_asleep(here: &Workstation) -> Result<usize> {
     let mut seen = String::new();
     eventually("it sleeps", LIMIT, || {

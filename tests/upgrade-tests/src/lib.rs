@@ -14,8 +14,8 @@ use serde_json::Value;
 /// The timeout of any step that normally takes seconds.
 pub const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Gives this thread, and all that it starts, their own network and mounts. Returns a directory to work in,
-/// or nothing if the test must be skipped.
+/// Gives this thread, and the threads and processes that it starts, a private network and private mounts. Returns a
+/// directory to work in, or `None` if the test must be skipped.
 pub fn isolate() -> Option<tempfile::TempDir> {
     if !test_kit::own_mounts_and_network() {
         return None;

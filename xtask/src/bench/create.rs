@@ -20,7 +20,7 @@ use hostos_api::{PORT_NAME, Report, Stage};
 use crate::{cargo, image};
 
 const ROUNDS: usize = 5;
-/// The number of rounds for the Debian guest, which takes a minute or more per round.
+/// The number of rounds for the Debian guest. It is small because each round takes a minute or more.
 const DEBIAN_ROUNDS: usize = 3;
 const LIMIT: Duration = Duration::from_secs(60);
 
@@ -110,7 +110,7 @@ pub(super) fn for_targets(release: &images::Release) -> Result<serde_json::Value
     }))
 }
 
-/// Median seconds of `rmachine start` with a direct kernel boot, and from a UEFI disk.
+/// Returns the median seconds that `rmachine start` takes with a direct kernel boot, and with a boot from a UEFI disk.
 fn starts(store: &Path) -> Result<[f64; 2]> {
     const BOOTS: [&str; 2] = ["kernel", "uefi"];
     let run = |words: &[&str]| cargo::run(&mut rmachine(store, words));

@@ -53,8 +53,8 @@ fn machine(program: &Path, forwarded_by_qemu: SocketAddr) -> Result<Guest> {
     Ok(guest)
 }
 
-/// Runs each workload alternately against our address and QEMU's. The throughput ratio is taken from the worse
-/// direction.
+/// Runs each workload alternately against our address and QEMU's. Throughput is measured in both directions, and the
+/// worse of the two ratios is reported.
 fn compare(addresses: [String; 2], run: impl Fn(&str, &str) -> Result<String>) -> Result<Value> {
     let mut figures = json!({});
     let mut measure = |work: &str| -> Result<f64> {

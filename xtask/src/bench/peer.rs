@@ -1,8 +1,8 @@
 //! Compares waiting times and resource use on a workstation between our machine and a Debian guest with the same size
 //! and QEMU.
 //!
-//! Emulation distorts the cost of work on the guest's CPU. So each time is reported together with the workstation's
-//! share: the CPU time of clients, helpers, file servers and QEMU, without the thread that runs the guest.
+//! Emulation distorts the cost of work on the guest's CPU. So each time is reported together with the CPU time spent
+//! outside the guest: by clients, helpers, file servers and QEMU, excluding the thread that runs the guest.
 
 mod cluster;
 mod debian;
@@ -83,7 +83,8 @@ fn measure(steps: &[fn(&mut Bench) -> Result<()>]) -> Result<Value> {
     })
 }
 
-/// Gives `work` an empty directory. With `RMACHINE_IMAGE`, the programs are measured as they were last built.
+/// Runs `work` in an empty directory. The programs are built first, unless `RMACHINE_IMAGE` is set, in which case they
+/// are measured as they were last built.
 fn in_scratch(work: impl FnOnce(&Path) -> Result<Value>) -> Result<Value> {
     if std::env::var_os("RMACHINE_IMAGE").is_none() {
         setup::run(&setup::Args { references: true })?;

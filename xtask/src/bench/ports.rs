@@ -1,8 +1,8 @@
 //! Compares our forwarded ports with QEMU's own forwarding, on one machine: throughput, and 500 connections opened at
 //! once.
 //!
-//! The address `::1` measures the companion's relay, which carries every port for which the companion cannot raise
-//! QEMU's backlog.
+//! Connections to `::1` go through the companion's relay, so they measure that relay. The relay also carries every port
+//! for which the companion cannot raise QEMU's backlog.
 
 use std::io::{self, BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{Ipv4Addr, Ipv6Addr, Shutdown, SocketAddr, TcpListener, TcpStream};
@@ -20,8 +20,8 @@ use crate::{cargo, image};
 const ROUNDS: usize = 5;
 const BYTES: usize = 32 << 20;
 const BURST: usize = 500;
-/// The connect time below which no SYN can have been dropped, since the kernel repeats a dropped SYN only after a
-/// second.
+/// The time limit for connecting. A connection that is faster than this cannot have lost a SYN, since the kernel
+/// repeats a dropped SYN only after a second.
 const NOT_DROPPED: Duration = Duration::from_millis(950);
 const LIMIT: Duration = Duration::from_secs(120);
 /// The machine's ports: a sender, a receiver, and kvd, whose backlog is long enough for a burst.

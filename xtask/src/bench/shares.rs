@@ -16,14 +16,16 @@ use crate::progress::Progress;
 use crate::{cargo, image, setup};
 
 const ROUNDS: usize = 7;
-/// The number of leading rows in [`WORK`] that use small files. 9p is several times slower than virtiofsd there, so it
-/// runs them only once.
+/// The number of leading rows in [`WORK`] that use small files. 9p is several times slower than virtiofsd on small
+/// files, so these rows run only once for 9p.
 const SMALL_FILES: usize = 8;
 const SERVERS: [&str; 3] = ["ours", "virtiofsd", "9p"];
 
-/// The rows and their commands, in running order. The caches are empty for each `cold` row. The last two rows have no
-/// target: they show the transport without the page cache, which 9p never uses for `read` and `write`. The busybox rows
-/// have no target either. Unlike the image's `find`, busybox requests no birth times, which only our server supplies.
+/// The table's rows and their commands, in running order. A command that begins with `cold` runs with empty caches.
+///
+/// The last two rows have no performance target: they show the transport without the page cache, which 9p never uses
+/// for `read` and `write`. The busybox rows have no target either. They show a listing without birth times, which the
+/// image's `find` requests and only our server supplies.
 const WORK: [(&str, &str); 12] = [
     ("list", "cold; begin; find tree -size +9k"),
     ("list again", "begin; find tree -size +9k"),

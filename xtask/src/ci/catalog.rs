@@ -63,7 +63,8 @@ impl Catalog {
         packages.map(|packages| Self { packages }).context("xtask/long-tests.toml does not parse")
     }
 
-    /// Fills in whether a contract or system test is long, and its needs. Returns nothing if it stays ignored.
+    /// Fills in whether a contract or system test is long, and which prerequisites it needs. Returns `None` if the test
+    /// is still ignored after that.
     pub(super) fn classify(&self, mut test: Test) -> Option<Test> {
         if test.is_of_default_member() {
             test.is_ignored = false;
@@ -88,7 +89,8 @@ impl Catalog {
         (!test.is_ignored).then_some(test)
     }
 
-    /// The entries that match no test. An ignored test that was renamed would otherwise drop out unnoticed.
+    /// Returns the entries that match no test. Without this check, an ignored test that was renamed would silently stop
+    /// being run.
     pub(super) fn unmatched(&self, tests: &[Test]) -> Vec<String> {
         let mut unmatched = Vec::new();
         for (package, entries) in &self.packages {

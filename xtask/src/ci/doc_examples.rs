@@ -7,8 +7,8 @@ use anyhow::Result;
 use crate::workspace::Workspace;
 use crate::{docs, tidy};
 
-/// Returns cargo's flags for the packages that have examples. As in `pure_packages`, two programs are added to enable
-/// the same features as the whole workspace.
+/// Returns cargo's flags that select the packages with examples. As in `pure_packages`, they also select two programs,
+/// so that dependencies get the same features as in a build of the whole workspace.
 pub(super) fn packages() -> Result<BTreeSet<String>> {
     let workspace = Workspace::read()?;
     let mut names = vec!["hostbox", docs::MANUAL_PAGES];

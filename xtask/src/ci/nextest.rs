@@ -14,7 +14,8 @@ use crate::{arm64, cargo, image, previous_release, release, setup};
 
 /// A set of test programs.
 pub(super) enum Suite {
-    /// nextest's list of compiled test programs. They run without cargo's lock, which a background build may hold.
+    /// The path of nextest's list of compiled test programs. With this list, the tests run without taking cargo's lock,
+    /// which a background build may hold.
     Compiled(PathBuf),
     Arm64Units,
 }

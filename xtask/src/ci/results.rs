@@ -7,8 +7,8 @@ use serde::{Deserialize, Serialize};
 
 use super::catalog::Test;
 
-/// How many long tests share one call of nextest. A time limit takes effect only between calls, but a core sits idle at
-/// the end of each call.
+/// How many long tests share one call of nextest. The size is a compromise: a time limit takes effect only between
+/// calls, but a core sits idle at the end of each call.
 const BATCH: usize = 8;
 
 /// One line of the file of results.

@@ -1,6 +1,6 @@
 //! Runs the tests that `results` says remain, and appends each result to `target/test-results.jsonl`.
 //!
-//! A time limit never ends a test: a killed test would leave its machines running.
+//! A time limit never interrupts a running test, because a killed test would leave its machines running.
 
 use std::fs::File;
 use std::io::{Read, Write};
@@ -115,8 +115,8 @@ impl Runner {
         })
     }
 
-    /// Detects edits to the checkout. After an edit, programs and scripts may not match, so later results count for
-    /// neither version.
+    /// Detects whether the checkout was edited during the run. After an edit, the built programs may not match the
+    /// scripts, so later results are recorded for neither the old nor the new source.
     fn notice_edits(&mut self) -> Result<()> {
         if let Some(source) = &self.source
             && source.digest()? != self.code
@@ -131,7 +131,7 @@ impl Runner {
         Ok(())
     }
 
-    /// Prints the tables. Fails unless every selected test has passed, and everything else too.
+    /// Prints the tables of results. Fails unless every selected test and every other step of the run has passed.
     pub(super) fn finish(mut self) -> Result<()> {
         self.progress.print_table();
         println!("\n{}", self.results.table(&self.selected));

@@ -34,7 +34,8 @@ pub(crate) struct Sources {
 impl Sources {
     pub(super) const NONE: Self = Self { no_sources: true, require_sources: false };
 
-    /// Adds the source packages that the notices of `images` name to `dir`, unless it has them.
+    /// Adds the source packages that are named in the notices of `images` to `dir`, skipping packages that `dir`
+    /// already has.
     pub(crate) fn add_packages(&self, images: &[Notices], cache: &Path, dir: &Path) -> Result<()> {
         if self.no_sources {
             return Ok(());
@@ -96,8 +97,8 @@ impl Sources {
     }
 }
 
-/// Removes the programs that were linked before the C library was installed. cargo would keep them, and the release
-/// would name the source of a glibc that they do not contain.
+/// Removes the programs that were linked before the current C library was installed. cargo would not relink them, so
+/// the release would ship the source of a different glibc than the programs contain.
 pub(super) fn remove_programs_with_older_glibc(arch: Arch) -> Result<()> {
     // The compiler for a foreign architecture may not be installed yet.
     let Ok(library) = notices::c_library(arch).and_then(fs::metadata) else { return Ok(()) };

@@ -129,8 +129,8 @@ fn impurities(package: &Package, files: &Files) -> Vec<String> {
     findings
 }
 
-/// Finds tests that would never run because their target has `test = false`. Targets without unit tests set that to
-/// avoid being compiled twice.
+/// Finds tests that would never run because their target has `test = false`. Targets without unit tests use that
+/// setting so that they are not compiled twice.
 fn unbuilt_tests(package: &Package, files: &Files) -> Vec<String> {
     let programs =
         || package.targets.iter().filter(|target| target.kind == ["lib"] || target.kind == ["bin"]);

@@ -1,5 +1,5 @@
-//! Checks that only the crate `replace-file` replaces files. Any other way to replace a file would need a rename, so
-//! every rename must be listed here with a reason.
+//! Checks that only the crate `replace-file` replaces files. Any other implementation would have to call `rename`, so
+//! every such call must be listed here with a reason.
 
 use super::Files;
 use super::sources::product_uses;

@@ -21,8 +21,9 @@ const ONE_OF_EACH: &[(&str, &str)] = &[
 /// architectures.
 const ARCH_SPECIFIC: &[&str] =
     &["cfg(target_arch", "cfg(not(target_arch", "cfg(all(target_arch", "cfg(any(target_arch", "libc::SYS_"];
-/// Files with architecture-specific code in crates that are too large for the type check. The first only queries an x86
-/// CPU's level, and the others name system calls that every architecture has.
+/// The files that have architecture-specific code but are exempt from the arm64 type check, because their crates are
+/// too large for it. The first file only queries an x86 CPU's level, and the others name system calls that every
+/// architecture has.
 const UNCHECKED: &[&str] = &[
     "engine/engine-image/src/platform.rs",
     "engine/engine-daemon/src/shutdown.rs",

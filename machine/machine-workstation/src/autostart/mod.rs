@@ -43,8 +43,8 @@ const VARIABLES: [&str; 13] = [
 ];
 const STATE_LIMIT: Duration = Duration::from_secs(10);
 
-/// Returns whether the machine starts at login, either because it is marked for autostart or because its cluster starts
-/// at login.
+/// Returns whether the machine starts at login, because either it or another member of its cluster is marked for
+/// autostart.
 pub fn is_enabled(context: &Context, name: &MachineName) -> bool {
     wanted(context).iter().any(|machine| machine.record.name == *name)
 }

@@ -63,7 +63,8 @@ impl User {
         machine_store::Store::at(self.here.store()).and_then(|store| store.save(&record)).expect("saved");
     }
 
-    /// Returns the units and desktop entries; which of them is written depends on this host.
+    /// Returns the systemd units and desktop entries that run at login. Which of the two kinds is written depends on
+    /// whether this host has systemd.
     fn login_entries(&self) -> Vec<PathBuf> {
         let dirs = [".config/autostart", ".config/systemd/user/default.target.wants"];
         let entries = dirs.into_iter().flat_map(|dir| fs::read_dir(self.home.path().join(dir))).flatten();

@@ -86,7 +86,8 @@ fn certify(node: &Node, authority: &Authority, role: MemberRole) {
     write(node, "tls/identity.pem", &(cert + &key));
 }
 
-/// Starts the store's member. Its peer URL differs from the recorded one, so rmachine can identify it only by name.
+/// Starts the store's only member. Its peer URL differs from the URL in rmachine's record, so rmachine can identify the
+/// member only by its name.
 fn start_store(node: &Node) {
     write(node, "rules.json", include_str!("../../../../machine/machine-core/src/store-rules.json"));
     node.must(&format!(

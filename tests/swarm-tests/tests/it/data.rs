@@ -9,7 +9,8 @@ use swarm_tests::floating::{CURL, Home};
 use swarm_tests::{Lab, Node, machines};
 
 const CREATE: &str = "docker service create -d --no-resolve-image --restart-delay 100ms";
-/// Tags the image with a registry on localhost, so that the pull before each task never leaves the node.
+/// The command that tags the image with the name of a registry on localhost, so that the pull before each task never
+/// leaves the node.
 const TAG: &str = "docker tag busybox localhost:1/busybox";
 const UPDATE: &str = "docker service update -d --no-resolve-image";
 const ERROR: &str = "docker service ps db --no-trunc -f desired-state=running --format '{{.Error}}'";
@@ -26,7 +27,8 @@ fn wait_until_on(manager: &Node, service: &str, nodes: &str) {
     manager.wait_for(&format!("{list} | grep 'Running Running' | cut -d' ' -f1 | xargs"), nodes);
 }
 
-/// Starts a service on `node`, and leaves no preference for that node in its spec.
+/// Starts a service on `node` by using a placement constraint, and then removes the constraint, so that the spec no
+/// longer ties the service to that node.
 fn create_on(manager: &Node, node: &Node, service: &str, replicas: usize, arguments: &str) {
     let constraint = format!("node.hostname=={}", node.name);
     manager.must(&format!(

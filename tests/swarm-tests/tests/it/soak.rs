@@ -1,8 +1,9 @@
 //! Injects random faults into three managers that run units and services. Each kind of fault occurs once, or faults
 //! continue for `SOAK_MINUTES`. `SOAK_SEED` determines their order and targets.
 //!
-//! Each workload appends its own id to a file that all nodes share, so two writers show as a recurring id. As in Docker
-//! and fleet, an unreachable machine keeps its workloads. Only then may a movable workload run twice.
+//! Each running copy of a workload keeps appending its own id to a file that all nodes share. If an id reappears after
+//! another id, two copies were running at once. As in Docker and fleet, an unreachable machine keeps its workloads.
+//! That is the only case in which a movable workload may run twice.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -201,8 +202,8 @@ impl Soak {
         self.nodes.iter().for_each(|node| node.wait_for(later, "0"));
     }
 
-    /// Waits until all nodes are back and each workload has one writer, and checks that no workload ever had two
-    /// writers.
+    /// Waits until all nodes are back and each workload has one writer. Checks that no workload ever had two writers at
+    /// once, except a movable workload if a node `was_unreachable`.
     fn settle(&self, was_unreachable: bool) {
         for node in &self.nodes {
             node.wait_for("docker node ls | grep -c Ready", "3");

@@ -3,8 +3,8 @@
 use swarm_tests::machines::cluster;
 use swarm_tests::{Lab, Node};
 
-/// Describes a container that logs its start and end to `writers` in the node's directory. It shuts down slowly only
-/// after SIGINT.
+/// Returns the arguments for a container that logs its start and end to the file `writers` in the node's directory. On
+/// SIGINT, its stop signal, the container takes `seconds` to shut down.
 fn database(node: &Node, seconds: u32) -> String {
     let script = format!(
         "trap 'sleep {seconds}; echo stop >>/data/writers; exit' INT; echo start >>/data/writers; while :; do sleep 0.2; done"

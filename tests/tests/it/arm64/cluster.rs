@@ -71,7 +71,8 @@ fn a_mixed_cluster_places_by_architecture_and_survives_a_loss() -> Result<()> {
     Ok(())
 }
 
-/// Waits until the machines of a service's running tasks, sorted and joined, are one of `expected`.
+/// Waits until a service's tasks run on the expected machines. Each entry of `expected` is one acceptable result,
+/// written as the machines' names sorted and concatenated.
 fn runs_on(cluster: &Cluster, service: &str, expected: &[&str]) -> Result<()> {
     let list = format!(
         "docker service ps --no-trunc --format '{{{{.DesiredState}}}} {{{{.CurrentState}}}} {{{{.Error}}}} {{{{.Node}}}}' {service}"

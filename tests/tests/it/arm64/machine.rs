@@ -36,7 +36,8 @@ fn a_machine_runs_containers_builds_shares_a_directory_and_stops() -> Result<()>
     Ok(())
 }
 
-/// Checks that the default profile applies. Nothing else keeps a container from creating a user namespace.
+/// Checks that the default seccomp profile applies, by trying to create a user namespace in a container. Only that
+/// profile prevents it.
 fn is_confined(here: &Workstation, image: &str) -> Result<()> {
     let script = "grep Seccomp: /proc/self/status; unshare -U true 2>&1 && echo allowed; true";
     let run = |flags: &str| on(here, "m", &format!("docker run --rm {flags} {image} sh -c '{script}'"));

@@ -15,7 +15,8 @@ use super::run;
 
 pub(super) const LIMIT: Duration = Duration::from_secs(400);
 pub(super) const FILESYSTEM_ERROR: &str = "echo test | sudo tee /sys/fs/ext4/vda/trigger_fs_error";
-/// The command that hangs the kernel. With `kernel.panic=0`, only the watchdog ends a panic.
+/// The command that hangs the kernel by making it panic. With `kernel.panic=0` the kernel does not reboot by itself, so
+/// only the watchdog can restart the computer.
 pub(super) const HANG: &str =
     "sudo sysctl kernel.panic=0 && sudo systemd-run sh -c 'sleep 3; echo c > /proc/sysrq-trigger'";
 
@@ -76,7 +77,7 @@ impl Site {
         self.here.docker(manager, &words).map(drop)
     }
 
-    /// Runs a command as `core`. It does not use rmachine, which might repair something on the way.
+    /// Runs a command as `core` over ssh. It avoids rmachine, which might repair the very fault that is being tested.
     pub(super) fn ssh(&self, address: Ipv4Addr, command: &str) -> Result<String> {
         let mut ssh = stock_client("ssh", &self.key);
         ran(ssh.args(["-o", "ServerAliveInterval=5", &format!("core@{address}"), command]))?

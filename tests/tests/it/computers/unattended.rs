@@ -1,7 +1,8 @@
 //! Tests that a cluster of three keeps serving without an operator. Each fault hits the computer that holds the
 //! floating address.
 //!
-//! rmachine does not run between the first fault and the last. ssh only causes faults, observes, and writes as a client.
+//! rmachine does not run between the first fault and the last. ssh is used only to cause faults, to observe, and to
+//! write data as a client would.
 
 use std::net::Ipv4Addr;
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError};

@@ -15,7 +15,8 @@ use crate::updates::bare::Computer;
 const LIMIT: Duration = Duration::from_secs(600);
 const PACKAGES: &str = "systemd-sysv dbus dbus-user-session libpam-systemd udev openssh-server curl qemu-system-x86 \
                         linux-image-cloud-amd64 initramfs-tools-";
-/// Prints how often the container has handled SIGTERM. The container does not sync that record.
+/// The command that prints how often the container has handled SIGTERM. The container does not sync its record of these
+/// stops, so the count is right only if the machine was shut down cleanly.
 const COUNT_STOPS: &str = "docker run --rm -v shop_data:/data box grep -c stopped /data/stops";
 
 #[test]

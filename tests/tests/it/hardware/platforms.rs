@@ -1,7 +1,7 @@
 //! Tests the first boot of a boot disk on other platforms' virtual hardware, as far as QEMU can model it. ENA and Xen
 //! are not covered.
 //!
-//! The guests reach no network and get no packets that could stand in for a source of entropy.
+//! The guests reach no network, so incoming packets cannot make up for a missing source of entropy.
 
 use std::fs;
 use std::process::Command;

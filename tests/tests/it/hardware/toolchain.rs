@@ -4,7 +4,8 @@
 use anyhow::{Context as _, Result, ensure};
 use system_tests::{Release, Workstation, busybox};
 
-/// The kernel's mask and codes for a terminal's speed. Since 2.42, glibc has other values under these names.
+/// The kernel's bit mask for a terminal's speed. It and the speed codes below are defined here because glibc, since
+/// 2.42, has other values under the same names.
 const CBAUD: u32 = 0x100f;
 const B57600: u32 = 0x1001;
 const B115200: u32 = 0x1002;

@@ -15,7 +15,7 @@ const ALL_ARE_UPGRADED: &str =
 /// namespace.
 const S3_ADDRESS: &str = "192.0.2.10";
 const START_S3: &str = include_str!("../../../../machine/rmachine/tests/it/drivers/moto/s3.sh");
-/// Adds state that is not in the files, so that only the backup can restore it.
+/// The script that adds state which is not in the cluster's files, so that only the backup can restore it.
 const ADD_BY_HAND: &str = r"set -e
 rmachine kvctl put greeting hello
 printf '[Service]\nExecStart=/bin/sleep 1d\n' > extra.service

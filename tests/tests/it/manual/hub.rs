@@ -13,8 +13,8 @@ use system_tests::{Registry, busybox, debian_root, ran};
 use test_kit::Authority;
 
 const HOST: &str = "registry-1.docker.io";
-/// The packages of the image, which are those of `tests/shop`. They include nginx, and other tests have already built
-/// that root file system.
+/// The packages of the image. The list of `tests/shop` is reused because it includes nginx, and other tests have
+/// already built that root file system.
 const PACKAGES: &str = include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/shop/packages.txt"));
 
 /// Serves the image `nginx` until it is dropped.

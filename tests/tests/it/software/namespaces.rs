@@ -33,7 +33,8 @@ impl Namespaces {
         Ok(site)
     }
 
-    /// Engines that form a swarm by Docker's commands. The program takes dockerd's flags.
+    /// Creates a site whose nodes run the program `engine` and form a swarm through Docker's commands. The program must
+    /// accept dockerd's flags.
     pub fn of_engine(engine: &Path) -> Result<Self> {
         let mut site = Self::empty(false)?;
         site.nodes = NODES.map(|_| site.lab.node_of(engine)).into();

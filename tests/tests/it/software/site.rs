@@ -48,7 +48,7 @@ pub trait Site: Sync {
     /// Builds a command that runs on the workstation in [`Site::dir`]. It keeps running if a node fails.
     fn client(&self, program: &str) -> Command;
 
-    /// By how much clients and health checks are slowed down, so that the nodes keep up with them.
+    /// Returns the factor by which clients and health checks are slowed down, so that the nodes can keep up with them.
     fn slowdown(&self) -> u32 {
         1
     }

@@ -12,7 +12,7 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 const ROTATION: Duration = Duration::from_secs(150);
 const VXLAN_PORT: u16 = 4789;
 const WIREGUARD_PORT: u16 = 4790;
-/// The stack file. Its image's registry is a closed port of the machine, so that nothing is pulled.
+/// The stack file. Its image name points to a registry at a closed port of the machine, so that nothing is pulled.
 const STACK: &str = "
 services:
   web:

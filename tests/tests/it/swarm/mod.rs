@@ -9,7 +9,7 @@ use anyhow::{Context as _, Result, ensure};
 use system_tests::{Cluster, Workstation, busybox, eventually};
 
 const TIMEOUT: Duration = Duration::from_secs(120);
-/// The stack file. Its image's registry is a closed port of the machine, so that nothing is pulled.
+/// The stack file. Its image name points to a registry at a closed port of the machine, so that nothing is pulled.
 const STACK: &str = "
 services:
   web:
@@ -125,8 +125,8 @@ fn rmachine_follows_a_cluster_that_docker_changes() -> Result<()> {
     until_voters(1)
 }
 
-/// Checks that a demoted machine stays a worker. On entry `a` has been demoted, which rmachine's record does not show,
-/// and `b` is the only manager.
+/// Checks that a demoted machine stays a worker. When this is called, `a` has been demoted although rmachine's record
+/// does not show it, and `b` is the only manager.
 fn a_demoted_machine_stays_a_worker(
     cluster: &Cluster,
     until_healthy: impl Fn() -> Result<()>,

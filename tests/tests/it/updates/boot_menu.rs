@@ -6,7 +6,8 @@ use system_tests::{Console, Workstation};
 use super::variant;
 
 const ESCAPE: &str = "\x1b";
-/// The key that GRUB treats as arrow down. GRUB would misread the real arrow key right after Esc.
+/// The key that the test sends to move down in GRUB's menu. The real arrow key is avoided because GRUB would misread it
+/// right after Esc.
 const DOWN: &str = "v";
 
 #[test]

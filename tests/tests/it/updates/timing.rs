@@ -58,7 +58,8 @@ fn an_update_costs_little_more_than_a_restart() -> Result<()> {
     Ok(())
 }
 
-/// Seconds from the machine's report that it stops to its report that it is ready.
+/// Runs `cause`, and returns the seconds between the machine's report that it is stopping and its next report that it
+/// is ready.
 fn downtime(here: &Workstation, cause: impl FnOnce() -> Result<()>) -> Result<f64> {
     let reports = || read_log(&here.machine_dir("m").join("report.log"));
     let old = reports().len();

@@ -14,8 +14,8 @@ use test_kit::equal;
 use upgrade_tests::{Machine, TIMEOUT, client_url, current_build, isolate, store_member};
 
 const UNITS: usize = 6;
-/// The timeout for moving a stopped machine's units. A move takes an election and the expiry of the machine's lease,
-/// each of which a new leader may renew once. The timeout doubles that to allow for load.
+/// The timeout for moving a stopped machine's units. A move has to wait for an election and for the machine's lease to
+/// expire, and a new leader may restart each of these waits once. The timeout is twice that total, to allow for load.
 const LONGEST_MOVE: Duration = Duration::from_secs(30);
 
 /// The revision of each key whose write was acknowledged.

@@ -97,7 +97,8 @@ impl Debian {
     }
 }
 
-/// Installs the release's kernel. It comes from the security archive, which debootstrap does not use.
+/// Installs the release's kernel in the guest. This is a separate step because the kernel comes from Debian's security
+/// archive, which debootstrap does not use.
 fn install_kernel(root: &Path, version: &str) -> Result<()> {
     let list = root.join("etc/apt/sources.list");
     let written = std::fs::read_to_string(&list).context("debootstrap wrote no sources.list")?;

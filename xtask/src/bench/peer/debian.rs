@@ -18,8 +18,9 @@ use crate::bench::create::debian::free_port;
 
 const TIMEOUT: Duration = Duration::from_secs(600);
 
-/// The script that starts virtiofsd with its own C library, which may be newer than this computer's. Without file
-/// handles, virtiofsd needs a descriptor for each file that the guest knows, which exceeds many systems' limits.
+/// The script that starts virtiofsd with its own C library, which may be newer than this computer's. virtiofsd runs
+/// with file handles, because it would otherwise need a descriptor for each file that the guest knows, which exceeds
+/// many systems' limits.
 const VIRTIOFSD: &str = r#"libraries=inputs/debian/usr/lib/x86_64-linux-gnu
     exec $libraries/ld-linux-x86-64.so.2 --library-path $libraries inputs/debian/usr/libexec/virtiofsd \
         --socket-path share.sock --shared-dir ~/share --inode-file-handles=prefer --log-level error"#;

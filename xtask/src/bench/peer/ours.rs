@@ -33,8 +33,8 @@ impl Machine for Ours {
         self.home.sh("rmachine stop dev 2>&1").map(drop)
     }
 
-    /// Runs `rmachine start`. The first request after a login would start the machine automatically, but a request
-    /// after `rmachine stop` does not.
+    /// Runs `rmachine start`. An explicit start is needed because only the first request after a login starts the
+    /// machine automatically; a request after `rmachine stop` does not.
     fn start(&mut self) -> Result<()> {
         self.home.sh("rmachine start dev 2>&1").map(drop)
     }

@@ -1,5 +1,6 @@
 //! Reads from `/proc` what a machine costs the workstation. A machine's processes are those that run in its directory,
-//! name the directory in their arguments, or have a file in it open. QEMU matches only the last condition.
+//! name the directory in their arguments, or have a file in it open. The last condition is the only one that finds
+//! QEMU.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -43,7 +44,7 @@ pub(super) fn memory(machine: &Path) -> Vec<(String, f64)> {
     processes(machine).filter_map(resident).collect()
 }
 
-/// The MiB of [`memory`] that hold the guest's code as QEMU has translated it. With KVM there are none.
+/// Returns how many MiB of [`memory`] are QEMU's cache of translated guest code. With KVM there is no such cache.
 pub(super) fn translated_code(machine: &Path) -> f64 {
     processes(machine).map(|process| writable_code_kib(&read(&process, "smaps"))).sum::<f64>() / 1024.0
 }

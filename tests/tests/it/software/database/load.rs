@@ -13,7 +13,8 @@ use crate::software::{NODES, Site, until};
 /// Writers on the workstation.
 pub struct Load {
     writers: Daemon,
-    /// The position, among the commits through the proxy, at which the last [`Load::pause`] ended.
+    /// The index of the last commit through the proxy that [`Load::pause`] has measured. The next measurement starts
+    /// there.
     measured: usize,
 }
 

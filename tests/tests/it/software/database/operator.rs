@@ -140,8 +140,8 @@ impl Operator for InNamespaces<'_> {
         if self.etcd.is_some() { ETCD_PORT } else { KVD_PORT }
     }
 
-    /// Cuts or restores a link. It is cut with ARP entries for a wrong MAC address, which make packets vanish without
-    /// an error.
+    /// Cuts or restores a node's link to the other nodes. The cut uses ARP entries with a wrong MAC address, which make
+    /// packets vanish without an error.
     fn link(&self, node: &str, up: bool) -> Result<()> {
         let others = NODES.into_iter().filter(|other| *other != node);
         for (from, to) in others.flat_map(|other| [(node, other), (other, node)]) {

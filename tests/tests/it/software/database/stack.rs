@@ -23,8 +23,8 @@ const PACKAGES: &str =
 /// The files to leave out of the image, since an emulated machine imports only a few megabytes a second.
 const UNUSED: &str = "llvmjit* bitcode gconv perl* man apt* libapt* libdb-* libsqlite* sqv test tests pydoc_data ./var/cache \
     ./var/lib/dpkg ./var/lib/postgresql/17";
-/// The timeout and poll intervals of the waits. The first wait must cover `initdb` and two copies of its data. Polls
-/// are infrequent, because each costs the primary a login.
+/// The timeout and poll intervals for waiting on the database. The timeout must cover `initdb` and two copies of its
+/// data. Polls are infrequent, because each poll logs in to the primary, which costs CPU time.
 const WAIT: Wait = Wait::up_to(TIMEOUT).backing_off_ms(2000, 8000, 4);
 
 /// Deploys the stack `db` with the output of `cluster cert issue`, and waits until it has all its members.

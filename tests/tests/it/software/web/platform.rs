@@ -11,7 +11,8 @@ use crate::software::{NODES, Site, until};
 /// The node with the volumes. The operator's commands go there too.
 const DATA_NODE: &str = NODES[0];
 const PACKAGES: [&str; 5] = ["python3-aiohttp", "python3-redis", "redis-server", "nginx", "iproute2-"];
-/// The images' names. Their registry is a closed port of the node, so nothing is pulled.
+/// The variables that name the images. The names point to a registry at a closed port of the node, so nothing is
+/// pulled.
 const IMAGES: &str = "TRAEFIK_IMAGE=localhost:1/web-traefik PROMETHEUS_IMAGE=localhost:1/web-prometheus \
     API_IMAGE=localhost:1/web-debian NGINX_IMAGE=localhost:1/web-debian REDIS_IMAGE=localhost:1/web-debian";
 const CREATE_SECRETS: &str = "openssl rand -hex 16 >redis-password

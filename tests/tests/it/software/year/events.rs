@@ -10,8 +10,8 @@ use system_tests::ran;
 use super::{CLUSTER, Workload, create, expiry};
 use crate::software::{Machines, NODES, Site as _, until};
 
-/// The script that fills a machine's disk. Its first step uses no space on the workstation, and the other steps fill
-/// the remainder.
+/// The script that fills a machine's disk. `fallocate` takes most of the free space without using space on the
+/// workstation, and `dd` fills the remainder.
 const FILL_DISK: &str = "fallocate -l $(df -k /var | awk 'NR == 2 { print $4 - 4096 }')K /var/filler
     dd if=/dev/zero of=/var/filler2 bs=1M; dd if=/dev/zero of=/var/filler3 bs=1K; true";
 
@@ -25,7 +25,7 @@ pub(super) fn upgrade(site: &Machines, _: &dyn Workload) -> Result<()> {
     Ok(())
 }
 
-/// Expires the certificates. All of them except the engine's are renewed without the operator's help.
+/// Makes the certificates expire. All of them except the engine's must then be renewed without the operator's help.
 pub(super) fn expire_certificates(site: &Machines, _: &dyn Workload) -> Result<()> {
     let here = &site.cluster.here;
     NODES.iter().try_for_each(|node| expiry::of_member(site, node))?;
@@ -85,7 +85,7 @@ pub(super) fn cut_power(site: &Machines, _: &dyn Workload) -> Result<()> {
     rmachine(site, &["cluster", "start", "--timeout=300", CLUSTER])
 }
 
-/// Loses the workstation and its local machines, and restores them from a copy of the storage path.
+/// Simulates the loss of the workstation and its local machines, and restores them from a copy of the storage path.
 pub(super) fn lose_workstation(site: &Machines, _: &dyn Workload) -> Result<()> {
     let store = site.cluster.here.store();
     let backup = site.dir().join("backup");

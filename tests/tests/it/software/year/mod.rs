@@ -16,7 +16,8 @@ use system_tests::{Cluster, Workstation, ran};
 use super::{Machines, NODES, until};
 
 const CLUSTER: &str = "site";
-/// The factor by which clients and health checks are slowed down. Two stacks leave little CPU time for their clients.
+/// The factor by which clients and health checks are slowed down. It is high because running two stacks leaves little
+/// CPU time for their clients.
 const SLOWDOWN: u32 = 20;
 
 #[test]

@@ -15,8 +15,8 @@ impl Workload for Stacks {
         &["--memory=1536M", "--disk=4G", "--ignition", DAEMONS_FIRST]
     }
 
-    /// Deploys both stacks. The database starts with a manager's certificate, and gets its own when the certificates
-    /// are renewed.
+    /// Deploys both stacks. The database starts with a manager's certificate, and gets a certificate of its own when
+    /// the certificates are renewed.
     fn deploy(&self, site: &Machines) -> Result<()> {
         database::deploy(site, &database::node_credentials(site)?)?;
         web::deploy(site)

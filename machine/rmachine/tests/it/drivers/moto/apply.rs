@@ -286,7 +286,8 @@ fn edit(cloud: &Cloud, script: &str) {
     cloud.ok(&format!("sed -i '{script}' git/cluster.yaml"));
 }
 
-/// Applies the file, compares the steps without their releases, and returns all output.
+/// Runs `rmachine apply`, and asserts that the plan's steps equal `expected`, ignoring the releases that they name.
+/// Returns the command's output.
 #[track_caller]
 fn apply(cloud: &Cloud, flags: &str, expected: &str) -> String {
     let output = cloud.ok(&format!("rmachine apply -y --timeout 120 {flags} git/cluster.yaml"));

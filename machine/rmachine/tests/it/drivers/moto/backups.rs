@@ -132,7 +132,8 @@ backups:
     }
 }
 
-/// Creates the bucket, a cluster and a key. Returns the command that connects them.
+/// Creates the bucket, a cluster and an encryption key. Returns the command that makes the cluster upload its backups
+/// to that bucket with that key.
 fn prepare(cloud: &Cloud, machines: &str) -> String {
     cloud.start_s3();
     cloud.create_prod(machines);

@@ -140,7 +140,8 @@ fn run(cloud: &Cloud, steps: &str) {
     ));
 }
 
-/// Checks that pods survive an upgrade. The new flag restarts the API servers even if the version stays.
+/// Checks that pods survive an upgrade. The upgrade also sets a new API server flag, so that the API servers restart
+/// even if the version stays the same.
 fn an_upgrade_keeps_the_pods(cloud: &Cloud) {
     let containers = "kubectl get pods -n before-loss -o jsonpath={..containerID}";
     let before = cloud.ok(containers);

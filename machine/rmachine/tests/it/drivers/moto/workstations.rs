@@ -33,7 +33,8 @@ fn a_token_does_not_take_a_workers_id(cloud: &Cloud) {
     ));
 }
 
-/// Waits until `ls` lists these machines. `ls` gives a cluster two seconds, which a busy computer may exceed.
+/// Waits until `ls` lists these machines. It retries because `ls` waits only two seconds for a cluster, which may be
+/// too short on a busy computer.
 fn lists(cloud: &Cloud, path: &str, names: &str) {
     cloud.eventually(&format!(
         r#"test "$(rmachine -s {path} ls --format {{{{.Name}}}} | xargs)" = '{names}'"#
@@ -47,7 +48,8 @@ fn create_at_hetzner(cloud: &Cloud) -> String {
     )
 }
 
-/// Checks that commands wait for the cluster's lock. `rm` holds the lock while it waits for its answer.
+/// Checks that commands wait for the cluster's lock. The test keeps the lock held by leaving an `rm` waiting at its
+/// confirmation prompt.
 fn commands_take_turns(cloud: &Cloud) {
     cloud.ok("mkfifo answer; USER=ann rmachine rm w <> answer > /dev/null 2>&1 & echo $! > pid");
     cloud.eventually("rmachine -s copy status --cluster prod 2>&1 | grep 'ann on .* has been running .rm.'");

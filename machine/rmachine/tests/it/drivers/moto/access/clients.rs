@@ -1,4 +1,5 @@
-//! Tries routes with curl, openssl and ssh. The clients accept any server, so that only the server can refuse.
+//! Tries routes with curl, openssl and ssh. The clients do not verify the server, so any refusal must come from the
+//! server.
 
 use std::fs;
 
@@ -19,8 +20,9 @@ const ENDED: [&str; 4] = ["35", "52", "55", "56"];
 const KUBED_REFUSALS: [&str; 4] =
     ["only the certificate of a machine", "was removed from the cluster", "is not a manager", " alert "];
 
-/// A directory of the workstation with the best keys that one kind of client has for each port: `cluster.pem`,
-/// `engine.pem`, `kubernetes.pem`, `ssh-manager` and `ssh-worker`.
+/// One kind of client, whose keys are in a directory of the workstation. For each port, the directory has the most
+/// privileged key that this client holds: `cluster.pem`, `engine.pem`, `kubernetes.pem`, `ssh-manager` and
+/// `ssh-worker`.
 pub(super) struct Holder<'a> {
     cloud: &'a Cloud,
     name: &'a str,
@@ -59,7 +61,8 @@ impl<'a> Holder<'a> {
         Self { cloud, name }
     }
 
-    /// Returns a line for each answer that is not as expected. A port that does not answer neither admits nor refuses.
+    /// Tries each route with this client's keys, and returns a line for each result that does not match `is_allowed`. A
+    /// port that does not answer is always reported, since it has neither admitted nor refused the client.
     pub(super) fn try_routes(
         &self,
         api: Api,
