@@ -20,7 +20,7 @@ pub enum Progress {
     Recorded,
     /// Keys and certificates exist.
     Keys,
-    /// The driver may have created something: a disk, a process, a server that costs money.
+    /// `create` has reached the driver, so a disk, a process or a billed server may exist.
     Driver,
     /// The machine answered over TLS once.
     Done,

@@ -92,7 +92,7 @@ pub(crate) struct Step {
     pub lines: RangeInclusive<usize>,
 }
 
-/// Why there is no plan yet.
+/// The reason why planning a build produced no plan.
 #[derive(Debug, PartialEq)]
 pub(crate) enum Unplanned {
     /// These images must be looked up first. Each comes with the Dockerfile lines that name it.
