@@ -53,6 +53,25 @@ fn a_stopped_node_refuses_its_clients_until_it_is_back() {
     worker.wait_for(&through_worker, "web-1 web-2");
 }
 
+/// Hetzner's private networks have an MTU of 1450, whereas overlays assume 1500 by default.
+#[test]
+fn large_responses_cross_a_network_with_a_smaller_mtu() {
+    let Some(lab) = Lab::new() else { return };
+    let [manager, worker] = lab.swarm();
+    let outsider = lab.node();
+    for node in [&manager, &worker, &outsider] {
+        node.must("ip link set eth0 mtu 1450");
+    }
+    manager.must("docker network create -d overlay --attachable back");
+    manager.must(
+        "docker service create -d --no-resolve-image --stop-signal KILL --name web --network back --publish 8080:80 \
+         --constraint node.role==worker busybox sh -c 'head -c 3000000 /dev/zero >/tmp/large; exec httpd -f -h /tmp'",
+    );
+    outsider.wait_for(&format!("curl -sm 10 {}:8080/large | wc -c", manager.address), "3000000");
+    let download = "docker run --rm --network back busybox sh -c 'timeout 10 wget -qO- web/large | wc -c'";
+    manager.wait_for(download, "3000000");
+}
+
 #[test]
 fn the_port_of_a_killed_engine_does_not_lead_to_a_later_service() {
     let Some(lab) = Lab::new() else { return };
