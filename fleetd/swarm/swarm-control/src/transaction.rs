@@ -63,10 +63,12 @@ impl Control {
         }
     }
 
+    /// Queries this manager's own member, which is the first endpoint. The client may have switched to a lost member.
     async fn until_store_reports_no_leader(&self) {
+        let own_member = self.client.pinned(0);
         loop {
             tokio::time::sleep(LEADER_CHECK_INTERVAL).await;
-            if self.client.status().await.is_ok_and(|status| status.leader == 0) {
+            if own_member.status().await.is_ok_and(|status| status.leader == 0) {
                 return;
             }
         }
