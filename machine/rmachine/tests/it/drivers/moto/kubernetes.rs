@@ -59,7 +59,7 @@ fn machines_beyond_the_number_of_managers_become_workers() {
     let Some(cloud) = Cloud::start() else { return };
     add_tools(&cloud);
     let create = format!("rmachine create -d amazonec2 --amazonec2-ami {} --cluster k", cloud.image());
-    cloud.ok(&format!("{create} --kubernetes --kubernetes-dir ../kubernetes --managers 2 a c b"));
+    cloud.ok(&format!("{create} --kubernetes --kubernetes-dir ../kubernetes --managers 1 a b"));
     cloud.ok(&format!("{create} --managers 0 c"));
     assert_eq!(cloud.ok("kubectl get nodes -o name | xargs"), "node/a node/b node/c");
     cloud.eventually(
