@@ -9,7 +9,7 @@ use crate::engine::Engine;
 use crate::figures::Samples;
 use crate::images;
 
-/// The engines under test. Without peers, engined is measured alone.
+/// The engines to measure: engined, and optionally dockerd (`reference`) and Podman for comparison.
 pub(crate) struct Pair {
     pub(crate) reference: Option<Engine>,
     podman: Option<Engine>,

@@ -74,7 +74,7 @@ impl Call<'_> {
 }
 
 impl Session {
-    /// Finds the first endpoint that speaks the protocol.
+    /// Opens a session with the registry at `domain`. Tries HTTPS first, and then HTTP if the registry is insecure.
     pub(super) async fn open(
         registry: &Registry,
         domain: &str,
