@@ -17,7 +17,7 @@ use rand::rngs::StdRng;
 use rand::seq::SliceRandom as _;
 use rand::{Rng as _, SeedableRng as _};
 use swarm_tests::machines::{boot, cluster};
-use swarm_tests::{Lab, Node, built, eventually};
+use swarm_tests::{Lab, Node, eventually};
 
 const VOTERS: &str = "set -a; . /etc/environment; etcdctl member list | grep -c 'started.*false'";
 const WRITER: &str = r#"trap 'sleep 0.5; echo $id >>$1; exit' TERM
@@ -109,7 +109,6 @@ impl Soak {
             let onto_small_disk = r#"saved=$(mktemp -d); cp -a "$1/." $saved
                 mount -t tmpfs -o size=300m disk "$1"; cp -a $saved/. "$1"; rm -r $saved"#;
             shell(onto_small_disk, node.dir());
-            std::os::unix::fs::symlink(built("fleetctl"), node.dir().join("bin/fleetctl")).unwrap();
             node.power_on();
             boot(node);
         }
