@@ -375,6 +375,10 @@ taken_by_service() {
     fails 'address already in use' docker service rollback -d site
     docker service create -d --no-resolve-image --name direct --replicas 0 -p mode=host,published=15435,target=80 app sleep 99
     fails 'address already in use' docker service scale -d direct=1
+    says 'rmachine port ls dev' docker service create -d --no-resolve-image --name chosen -p 80 app sleep 99
+    says 'rmachine port ls dev' docker service update -d --publish-add 81 chosen
+    says chosen docker service scale -d chosen=0
+    [[ $said != *'port ls'* ]]
 }
 
 "$1"

@@ -187,7 +187,7 @@ fn address_hint(server: &Server, (port, only_at): Binding) -> Option<(&'static s
 }
 
 /// Returns the machine, if its published ports are opened here.
-fn forwarding(server: &Server) -> Option<Machine> {
+pub(super) fn forwarding(server: &Server) -> Option<Machine> {
     Machine::load(&server.context, &server.name).ok().filter(Machine::forwards_published_ports)
 }
 

@@ -2,7 +2,7 @@
 //!
 //! If another program uses a port, the request fails. A warning would not be enough, because `docker stack deploy` does
 //! not print the warnings of a new service. A port that another machine publishes just gets a different number, as it
-//! does for a container.
+//! does for a container. If the swarm chooses a port's number, nothing can be checked yet, so the client gets a warning.
 
 use std::io;
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 
 use super::advice::Advice;
 use super::pool::Connection;
-use super::published::{call, conflict};
+use super::published::{call, conflict, forwarding};
 use super::server::Server;
 use crate::ports;
 
@@ -39,7 +39,8 @@ impl Update {
 
 /// Checks the ports of a new service. The inner error is the message for the client.
 pub(super) async fn check_create(server: &Arc<Server>, body: &[u8]) -> io::Result<Result<Advice, String>> {
-    check(server, bindings(&parse(body))).await
+    let spec = parse(body);
+    check(server, bindings(&spec), unnumbered_ports(&spec) > 0).await
 }
 
 /// Checks only the ports that an update adds. The service's existing ports are not checked, so that they cannot prevent
@@ -55,20 +56,32 @@ pub(super) async fn check_update(
     let current = bindings(&service["Spec"]);
     let mut added = bindings(next);
     added.retain(|binding, _| !current.contains_key(binding));
-    check(server, added).await
+    check(server, added, unnumbered_ports(next) > unnumbered_ports(&service["Spec"])).await
 }
 
-async fn check(server: &Arc<Server>, bindings: Bindings) -> io::Result<Result<Advice, String>> {
+async fn check(
+    server: &Arc<Server>,
+    bindings: Bindings,
+    adds_unnumbered_port: bool,
+) -> io::Result<Result<Advice, String>> {
     let server = server.clone();
     let decide = move || {
-        let Some(taken) = conflict(&server, &bindings, &[]) else { return Ok(Advice::default()) };
-        let of_other_machines = ports::of_other_machines(&server.context, &server.name);
-        if let Some(by_program) = conflict(&server, &bindings, &of_other_machines) {
-            return Err(by_program);
+        let listing = format!("`rmachine port ls {}`", server.name);
+        let mut warnings = Vec::new();
+        if let Some(taken) = conflict(&server, &bindings, &[]) {
+            let of_other_machines = ports::of_other_machines(&server.context, &server.name);
+            if let Some(by_program) = conflict(&server, &bindings, &of_other_machines) {
+                return Err(by_program);
+            }
+            warnings.push(format!("{taken}. The service gets the number that {listing} shows"));
         }
-        let warning =
-            format!("{taken}. The service gets the number that `rmachine port ls {}` shows", server.name);
-        Ok(Advice { warnings: vec![warning], hint: None })
+        if adds_unnumbered_port && forwarding(&server).is_some() {
+            warnings.push(format!(
+                "the swarm chooses a port number without knowing which ports are in use on the workstation; \
+                 {listing} shows where the port opens"
+            ));
+        }
+        Ok(Advice { warnings, hint: None })
     };
     Ok(tokio::task::spawn_blocking(decide).await?)
 }
@@ -92,6 +105,12 @@ fn bindings(spec: &Value) -> Bindings {
         })
         .collect();
     bindings_of_list(&json!([{ "Ports": ports }]))
+}
+
+/// Counts the ports of a service's spec whose published number the swarm chooses.
+fn unnumbered_ports(spec: &Value) -> usize {
+    let ports = spec["EndpointSpec"]["Ports"].as_array().into_iter().flatten();
+    ports.filter(|port| port["PublishedPort"].as_u64().unwrap_or_default() == 0).count()
 }
 
 #[test]
