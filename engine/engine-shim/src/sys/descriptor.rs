@@ -71,7 +71,7 @@ pub fn take_inherited(fd: RawFd) -> io::Result<OwnedFd> {
     inherited.try_clone_to_owned()
 }
 
-/// Closes descriptor `first` and all higher descriptors. Nothing in the process may own any of these descriptors.
+/// Closes descriptor `first` and all higher descriptors. The process must never use or drop any of them afterwards.
 pub fn close_from(first: u32) {
     // SAFETY: the caller never uses or drops its descriptors again.
     unsafe { libc::syscall(libc::SYS_close_range, first, u32::MAX, 0) };

@@ -208,7 +208,8 @@ impl Ledger {
         self.revived.contains(name)
     }
 
-    /// Returns whether the unit was stopped together with its dependencies, and is waiting to be started again.
+    /// Returns whether the unit still needs a start, either because [`Self::interrupt`] recorded it as a dependent of
+    /// another unit, or because a start recorded by [`Self::begin_start`] has not been confirmed.
     #[must_use]
     pub fn is_interrupted(&self, name: &UnitName) -> bool {
         self.interrupted.contains_key(name)

@@ -31,7 +31,8 @@ const ARCH_PREFIX: &str = "arch=";
 pub const DISK_INITRAMFS_FILE: &str = "initrd-disk.zst";
 
 /// The offset at which the root filesystem begins in [`Manifest::initramfs`], in releases that have a
-/// [`DISK_INITRAMFS_FILE`]. The offset is aligned to a page, and only the release's own stage 1 relies on it.
+/// [`DISK_INITRAMFS_FILE`]. The offset is aligned to a page. The release's own stage 1 relies on it, and so do the
+/// QEMU driver and the code that rebuilds a release.
 pub const ROOT_OFFSET: u64 = 4096;
 
 /// GRUB for BIOS, compressed with zstd: its boot sector, then its core image.
