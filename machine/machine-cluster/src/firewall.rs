@@ -40,8 +40,8 @@ pub(crate) fn join(context: &Context, machine: &Machine, printer: &Printer) -> R
 
 /// Returns a warning about overlay networks if a new member would make the cluster mix private and public addresses.
 ///
-/// Overlay traffic may then be unencrypted or dropped. A swarm encrypts its overlays if its first member has a public
-/// address, and it filters unencrypted overlay traffic by source address.
+/// Overlay traffic may then be unencrypted or dropped. A swarm encrypts its overlays by default only if its first
+/// member has a public address, and it filters unencrypted overlay traffic by source address.
 fn overlay_warning(own: Ipv4Addr, members: &[Ipv4Addr]) -> Option<&'static str> {
     members.iter().any(|other| other.is_private() != own.is_private()).then_some(
         "the cluster mixes private and public addresses, so its overlay traffic may be unencrypted or dropped: see the warnings of `docker info` on each member",

@@ -102,8 +102,8 @@ pub(crate) fn run(context: &Context, args: &Status) -> Result<ExitCode, Failure>
     Ok(if seen["Healthy"] == true { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
-/// Returns a machine's kernel. A machine with a boot disk may have updated itself, so the kernel that its engine
-/// reports takes precedence over the one in its record.
+/// Returns the kernel that a running machine's engine reports. For a machine that is not running, returns the kernel in
+/// its record, or `None` if the machine has a boot disk and may therefore have updated itself.
 fn kernel_of(machine: &Machine, state: State) -> Option<Kernel> {
     if state == State::Running {
         Kernel::of(health::engine_info(machine)["OSVersion"].as_str()?)

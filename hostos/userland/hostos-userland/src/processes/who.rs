@@ -1,4 +1,5 @@
-//! `who`. The machine has no utmp, so any session with one of the host's terminals counts as a login.
+//! `who`. The machine has no utmp, so logins are found among the processes. A session with one of the host's terminals
+//! counts as a login if its leader is a login shell or its terminal is a pseudo-terminal.
 
 use std::ffi::OsString;
 use std::fs;
