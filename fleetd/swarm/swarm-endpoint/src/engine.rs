@@ -1,5 +1,6 @@
-//! Represents one engine and tracks its health. Stopping a container or pulling an image may take arbitrarily long, so
-//! a request has no fixed timeout. It fails only if the engine stops answering the pings that are sent meanwhile.
+//! Represents one engine and tracks its health. Stopping a container or pulling an image may take a long time, so a
+//! short timeout cannot detect a dead engine. Instead, a request is abandoned when the engine stops answering the pings
+//! that are sent meanwhile. Queries also have a generous timeout, in case the engine answers pings but hangs.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;

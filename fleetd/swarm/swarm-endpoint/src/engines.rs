@@ -99,7 +99,8 @@ impl Engines {
         Ok((vec![engine.ok_or_else(unknown)?], name))
     }
 
-    /// Runs `work` with the container name reserved, so that no other endpoint assigns that name meanwhile.
+    /// Runs `work` with the container name reserved, so that no other endpoint assigns that name meanwhile. If the
+    /// store does not answer in time, `work` runs without the reservation.
     pub(crate) async fn with_name<T>(&self, name: &str, work: impl Future<Output = Result<T>>) -> Result<T> {
         // While all machines answer, a silent store is only slow, and worth waiting for.
         let all_answer = self.all_answer();

@@ -24,8 +24,8 @@ impl<T: Table> Replica<T> {
         Self { feed, table: None }
     }
 
-    /// Returns the replica's content. The first call returns it at once, and each later call waits for a change. If the
-    /// store is unreachable, the call keeps waiting. Cancel safe.
+    /// Returns the replica's content. The first call reads it from the store, and each later call waits for a change.
+    /// If the store is unreachable, the call keeps waiting. Cancel safe.
     pub async fn next(&mut self) -> &T {
         let batch = self.feed.next().await;
         if batch.is_snapshot {

@@ -20,7 +20,8 @@ pub fn stamp(version: u32) -> Vec<u8> {
     format!("{PREFIX}{version}\n").into_bytes()
 }
 
-/// Parses the format version from the sector at [`OFFSET`]. A disk on which no version is recorded has version 1.
+/// Parses the format version from the sector at [`OFFSET`]. Returns `None` if no version is recorded there. Such a disk
+/// has version 1.
 #[must_use]
 pub fn parse(sector: &[u8]) -> Option<u32> {
     let line = sector.strip_prefix(PREFIX.as_bytes())?.split(|byte| *byte == b'\n').next()?;

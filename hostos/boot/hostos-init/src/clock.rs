@@ -26,7 +26,7 @@ pub(crate) fn not_before_the_floor() {
     not_before(floor(), "this image was built or last ran");
 }
 
-/// Advances the clock to the time at which this machine's certificate was created, so that clients' certificates do not
+/// Advances the clock to the time from which this machine's certificate is valid, so that clients' certificates do not
 /// seem to be from the future. Time servers may still set the clock back.
 pub(crate) fn not_before_the_certificate() {
     if let Some(made) = fs::read(CERTIFICATE).ok().and_then(|pem| made_at(&pem)) {

@@ -39,8 +39,8 @@ pub(crate) fn arm_wake_on_lan() {
     }
 }
 
-/// Starts a thread that sends a message for each press of the power button. The thread ends when the receiver is
-/// dropped.
+/// Starts a thread that sends a message for each press of the power button. After the receiver is dropped, the thread
+/// ends at the next press at the latest.
 pub(crate) fn watch() -> mpsc::Receiver<()> {
     let (presses, receiver) = mpsc::channel(1);
     let _ = std::thread::Builder::new()

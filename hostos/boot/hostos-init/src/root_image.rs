@@ -49,8 +49,8 @@ pub(crate) fn move_to_disk() -> io::Result<()> {
     loopdev::change_backing(&device, &File::open(copy)?)
 }
 
-/// Allocates a placeholder file of the copy's size on a machine whose root is on a drive. Such a machine needs no copy,
-/// but the file can be deleted to free space when the disk is full. Its unwritten blocks take no space on the
+/// Allocates a placeholder file of about the copy's size on a machine whose root is on a drive. Such a machine needs no
+/// copy, but the file can be deleted to free space when the disk is full. Its unwritten blocks take no space on the
 /// workstation.
 fn reserve_room() -> io::Result<()> {
     let path = Path::new(COPY);

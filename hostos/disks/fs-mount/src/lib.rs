@@ -163,8 +163,8 @@ fn kinds_on(device: &Path) -> Result<Vec<String>, MountError> {
     }
 }
 
-/// Finds all devices of a btrfs filesystem. They must all be registered with the kernel before the mount, which udev
-/// does on other systems.
+/// Finds the other devices of the btrfs filesystem on `device`. The kernel needs all of them for the mount. On other
+/// systems, udev registers them.
 fn btrfs_members(device: &Path) -> Vec<PathBuf> {
     let identity = |device: &Path| block_devices::probe(device).ok().filter(|found| found.format == "btrfs");
     let Some(own) = identity(device) else { return Vec::new() };

@@ -66,8 +66,9 @@ impl Array {
         })
     }
 
-    /// Creates and starts the array as `/dev/md/NAME`, and returns its line for [`CONFIG`]. If the members already form
-    /// this array, they keep their data. Otherwise all members are overwritten.
+    /// Creates and starts the array as `/dev/md/NAME`, and returns its line for [`CONFIG`]. If any member belongs to an
+    /// array with the same name, level and number of active devices, that array is started and keeps its data.
+    /// Otherwise all members are overwritten.
     pub fn create(&self, members: &[PathBuf]) -> io::Result<String> {
         let found: Vec<_> = members.iter().filter_map(|member| Superblock::read(member)).collect();
         let same = found

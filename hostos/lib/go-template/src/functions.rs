@@ -121,7 +121,8 @@ pub(crate) fn call(name: &str, values: &[Value]) -> Result<Value, TemplateError>
     })
 }
 
-/// Returns whether a value counts as true. Every value does, except the zero value of its type.
+/// Returns whether a value counts as true. Every value does, except null, `false`, zero, and an empty string, array or
+/// object.
 pub(crate) fn truth(value: &Value) -> bool {
     match value {
         Value::Null => false,

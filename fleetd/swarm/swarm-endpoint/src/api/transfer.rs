@@ -136,7 +136,7 @@ async fn begin(engine: &Engine, request: &Request, body: Body) -> Result<Message
         .map(client::messages)
 }
 
-/// Reads an engine's messages to the end, and returns all of them except the progress messages of layers.
+/// Reads an engine's messages to the end, and returns the first 1000 that are not about the progress of a layer.
 async fn finish(engine: &Engine, mut messages: Messages) -> Result<Vec<Value>> {
     const MAX_RESULTS: usize = 1000;
     let mut results = Vec::new();

@@ -79,8 +79,8 @@ impl Accounts {
         self.group.lines().filter_map(|line| line.number(column::GID)).collect()
     }
 
-    /// Returns the id of the existing group that `group` gives by name or id. `name` is the referring user, for the
-    /// error.
+    /// Returns the id of an existing group. `group` is the group's name or id. `name` is the user who refers to the
+    /// group, and appears in the error.
     pub(super) fn known_group(&self, name: &str, group: &str) -> Result<u32, AccountError> {
         let by_number = || group.parse().ok().filter(|gid| self.gids().contains(gid));
         self.group_id(group)

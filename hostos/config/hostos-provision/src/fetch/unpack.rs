@@ -8,7 +8,7 @@ use sha2::{Digest as _, Sha256, Sha512};
 
 use super::content::{Content, Spool};
 
-/// The maximum size of unpacked content. It is more than any config needs, but too little to fill a disk.
+/// The maximum size of unpacked content. It is more than any config needs, and less than the size of a typical disk.
 pub(super) const MAX_UNPACKED: u64 = 4 << 30;
 
 /// Why downloaded content cannot be used.
