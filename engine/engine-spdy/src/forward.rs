@@ -37,8 +37,9 @@ const BACKLOG: usize = 4;
 /// Connects to a port.
 pub type Dial = Arc<dyn Fn(u16) -> Pin<Box<dyn Future<Output = io::Result<TcpStream>> + Send>> + Send + Sync>;
 
-/// Upgrades the request and forwards connections until the client disconnects. `ports` lists the ports to forward if
-/// the client uses a plain WebSocket, and may have at most [`MOST_PORTS`] entries.
+/// Upgrades the request and forwards connections until the client disconnects or, on a plain WebSocket, until all
+/// connections have ended. `ports` lists the ports to forward if the client uses a plain WebSocket, and may have at
+/// most [`MOST_PORTS`] entries.
 pub async fn serve(exchange: &mut Exchange, ports: &[u16], dial: Dial) -> io::Result<()> {
     let Some(mut connection) = Connection::upgrade(exchange, &PROTOCOLS).await? else { return Ok(()) };
     let sender = connection.sender.clone();

@@ -1,8 +1,8 @@
 //! The description of a container that a shim runs, in kernel terms.
 //!
 //! `engined` writes a [`Spec`] as `spec.json` into the container's state directory. By then, it has decided everything
-//! that needs knowledge of images, networks or policy. The shim looks up only the user by name, because users are
-//! defined inside the container's root.
+//! that needs knowledge of images, networks or policy. The shim looks up only the user and the groups by name, because
+//! they are defined inside the container's root.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;

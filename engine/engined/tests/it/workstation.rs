@@ -35,7 +35,7 @@ fn local_machine() -> Option<Engine> {
     Some(engine)
 }
 
-/// Starts a server in the engine's network namespace. The server runs under `timeout`, which eventually ends it.
+/// Starts a background program in the engine's network namespace. The program is killed if the test dies.
 fn spawn(engine: &Engine, words: &[&str]) -> Daemon {
     let mut command = engine.inside("setpriv");
     Daemon::spawn(command.arg("--pdeathsig=KILL").args(words).current_dir(engine.dir.path())).unwrap()

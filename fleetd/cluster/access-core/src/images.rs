@@ -51,8 +51,9 @@ impl Protected {
         container.mounts.iter().filter(|it| it.kind == MountType::Image).for_each(|it| self.add(&it.source));
     }
 
-    /// Protects the images that a unit may run. Every word of a command that calls Docker counts as a possible image
-    /// name, and so does every variable of a unit with such a command.
+    /// Protects the images that a unit may run. The words of each command that calls Docker count as possible image
+    /// names, except for absolute paths and options. So do the words of an `Environment` setting, if the unit has such
+    /// a command or the setting contains `IMAGE`.
     pub fn add_unit(&mut self, text: &str) {
         let text = text.replace("\\\n", " ");
         let settings = || text.lines().filter_map(|line| line.trim_start().split_once('='));

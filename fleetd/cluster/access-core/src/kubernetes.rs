@@ -10,8 +10,8 @@ const READERS: &str = "rmachine:read";
 const RBAC: &str = "rbac.authorization.k8s.io";
 const POLICY_LABEL: &str = "pod-security.kubernetes.io/enforce";
 
-/// Returns whether a client's header (in lower case) is forwarded to the API server. Headers that claim an identity are
-/// never forwarded.
+/// Returns whether a client's header (in lower case) is forwarded to the API server. Headers that the API server trusts
+/// as the caller's identity, such as `x-remote-user`, must not be forwarded. Impersonation headers are forwarded.
 pub fn passes(header: &str) -> bool {
     const NAMES: [&str; 7] = [
         "accept",

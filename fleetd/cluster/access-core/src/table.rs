@@ -55,7 +55,8 @@ pub struct Row {
     /// Whether the cluster's creator may send these requests, using the keys in the storage path from which the cluster
     /// was created.
     pub is_open_to_creator: bool,
-    /// Whether a worker may send these requests with its machine certificate.
+    /// Whether a worker may send these requests with its machine certificate. For requests that concern a particular
+    /// machine, this refers to machines other than the worker itself.
     pub is_open_to_workers: bool,
     /// The description of the row in the manual.
     pub summary: &'static str,

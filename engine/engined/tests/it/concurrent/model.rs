@@ -71,7 +71,8 @@ pub(super) enum Outcome {
 }
 
 /// Checks that some serial order of the successful steps turns the state `before` into `after`. For each refused step,
-/// also checks that such an order has a point at which the engine was right to refuse that step.
+/// also checks that such an order has a point at which the engine was right to refuse that step, unless another refused
+/// step explains the refusal (see `holds_up`).
 pub(super) fn check(before: &State, steps: &[(Step, Outcome)], after: &State) -> Result<(), String> {
     let (refused, changes): (Vec<_>, Vec<_>) =
         steps.iter().partition(|(_, outcome)| *outcome == Outcome::Refused);

@@ -42,7 +42,7 @@ pub(crate) fn replace(services: &[Service]) -> Result<(), NetError> {
     transaction::commit(batch)
 }
 
-/// Allows containers to exchange packets only with these load balancers, so that the containers cannot reach each
+/// Allows containers to exchange IPv4 packets only with these load balancers, so that the containers cannot reach each
 /// other.
 pub(crate) fn isolate(balancers: &[Ipv4Addr]) -> Result<(), NetError> {
     const SET: &str = "balancers";

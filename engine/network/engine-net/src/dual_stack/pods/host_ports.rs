@@ -108,8 +108,9 @@ impl HostPorts {
     }
 }
 
-/// Returns the IPv4 ports with their addresses, with wildcard addresses first. Duplicates are dropped, because a
-/// dual-stack manifest lists each port twice. IPv6-only ports are dropped, because they could never be reached.
+/// Returns the IPv4 ports with their addresses, without duplicates and with wildcard addresses first. An IPv6 entry is
+/// dropped if the same port is also requested for IPv4, as in a dual-stack manifest. A port that is requested only for
+/// IPv6 is an error, because it could never be reached.
 fn normalize(requested: &[HostPort]) -> Result<Vec<HostPort>, PodError> {
     let mut ports = Vec::new();
     for port in requested {
