@@ -73,7 +73,7 @@ impl Daemon {
     }
 
     /// Sets the mode of a tmpfs to the mode of the directory that it covers, unless the user gave a mode. This keeps
-    /// `--tmpfs /run` from being world-writable.
+    /// `--tmpfs /run` from being world-writable. Mounts in `/dev`, `/proc` and `/sys` are left unchanged.
     ///
     /// It must run when the container is created. Later the mount point always exists, so there is no way to tell
     /// whether the directory came from the image.

@@ -100,8 +100,8 @@ pub(crate) fn attributes<const N: usize>(pairs: [(&str, &str); N]) -> BTreeMap<S
 }
 
 impl Daemon {
-    /// Returns the stored events from `since` on, and a receiver for later events. Every event appears in exactly one
-    /// of the two.
+    /// Returns the stored events from `since` on, and a receiver for later events. No event is lost or duplicated
+    /// between the two. Without `since`, no stored events are returned.
     pub fn subscribe(&self, since: Option<Nanos>) -> (Vec<Event>, broadcast::Receiver<Event>) {
         self.events.listen(since)
     }

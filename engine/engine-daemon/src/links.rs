@@ -91,7 +91,8 @@ impl Daemon {
         self.refresh_links_of(parent)
     }
 
-    /// Checks that a container's link targets are running on the default bridge. The container cannot start otherwise.
+    /// Checks that a container's link targets are running. If the container is on the default bridge, the targets must
+    /// be on that bridge too. The container cannot start otherwise.
     pub(crate) fn check_linked_run(&self, record: &Record) -> Result<()> {
         for (other, alias) in self.linked(record) {
             let other = other.record();

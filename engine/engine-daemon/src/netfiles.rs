@@ -25,8 +25,8 @@ struct Generated {
 impl Generated {
     const FILE: &str = "generated.json";
 
-    /// Loads the generated contents. Returns `None` for a container that was started by an earlier release of the
-    /// engine.
+    /// Loads the generated contents. Returns `None` if the file is missing or unreadable, as for a container that was
+    /// started by an earlier release of the engine.
     fn load(dir: &Path) -> Option<Generated> {
         serde_json::from_slice(&std::fs::read(dir.join(Self::FILE)).ok()?).ok()
     }

@@ -2,8 +2,8 @@
 //!
 //! Pods share the runtime and the image store with Docker's containers, but are managed separately. The engine knows
 //! only the pods' IDs (the files in [`Daemon::pod_records`]), which images they use, and which images only pods have
-//! pulled. kubelet may garbage-collect an image only if nothing but pods pulled it. That ceases to apply once the image
-//! is pulled, loaded or tagged through the Docker API.
+//! pulled. kubelet may garbage-collect an image only if nothing but pods pulled it. An image can no longer be collected
+//! once it is pulled, loaded or tagged through the Docker API.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;

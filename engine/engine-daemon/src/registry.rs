@@ -43,8 +43,8 @@ impl Daemon {
         })
     }
 
-    /// Pulls a build's base image. The image stays untagged if tagging it would make `docker run NAME` use a different
-    /// architecture.
+    /// Pulls a build's base image. The image stays untagged if `leaves_name` is set, or if tagging it would make
+    /// `docker run NAME` use a different architecture.
     pub(super) async fn pull_base(
         &self,
         lease: &Lease,

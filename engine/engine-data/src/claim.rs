@@ -1,7 +1,8 @@
 //! Ensures that only one engine uses a data root, and writes that engine's pid file.
 //!
-//! A lock on a file in the data root provides the exclusion. The pid file is only for people and scripts. No matter how
-//! the process ends, the kernel releases the lock, and a leftover pid file is ignored because its process is gone.
+//! A lock on a file in the data root provides the exclusion. No matter how the process ends, the kernel releases the
+//! lock. The pid file is mainly for people and scripts. A leftover pid file is replaced, unless it names another live
+//! process, in which case the engine refuses to start.
 //!
 //! The lock uses `fcntl`, not `flock`. A child process inherits an `flock` lock, so a child that was being spawned when
 //! the engine was killed would keep the data root locked. No other code may open the lock file, because closing any

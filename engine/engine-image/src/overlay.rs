@@ -59,8 +59,8 @@ pub fn mount_at(lowers: &[PathBuf], upper: Option<Upper<'_>>, mount_point: &Path
     mount_by_options(lowers, upper.as_ref(), mount_point)
 }
 
-/// Whether this kernel release accepts lower directories one at a time. Assumes that it does if the release cannot be
-/// parsed.
+/// Whether to try passing lower directories one at a time on this kernel release. The kernel may still reject them.
+/// Returns true if the release cannot be parsed.
 fn takes_lowers_one_by_one(release: &str) -> bool {
     let mut numbers = release.split(['.', '-']).map_while(|word| word.parse::<u32>().ok());
     numbers.next().zip(numbers.next()).is_none_or(|version| version >= (6, 5))

@@ -17,7 +17,7 @@ pub struct Platform {
     pub variant: String,
 }
 
-/// The operating system names that are recognised when a platform consists of a single word.
+/// The operating system names other than `linux` that are recognised when a platform consists of a single word.
 const SYSTEMS: [&str; 16] = [
     "aix",
     "android",
@@ -199,7 +199,8 @@ fn is_word(byte: u8) -> bool {
     byte.is_ascii_alphanumeric() || byte == b'_' || byte == b'-'
 }
 
-/// Normalises an architecture and variant for display, as Docker does. A variant is shown only if one was given.
+/// Normalises an architecture and variant for display, as Docker does. The default variants of `arm` and `arm64` are
+/// shown only if a variant was given.
 fn as_shown(architecture: &str, given: &str) -> (String, String) {
     let (architecture, variant) = normal(architecture, given);
     let variant = match (architecture.as_str(), variant.as_str()) {

@@ -20,8 +20,8 @@ const PIPE: usize = 64 * 1024;
 const LARGE_PIPE: i32 = 512 * 1024;
 /// How long to wait for a terminal's remaining output after the program has exited.
 const TERMINAL_GRACE: Duration = Duration::from_millis(250);
-/// How long an exec session waits for output from child processes after its own process has exited. dockerd waits
-/// equally long.
+/// How long an exec session with `Linger::Briefly` waits for output from child processes after its own process has
+/// exited. dockerd waits equally long.
 const CHILDREN_GRACE: Duration = Duration::from_secs(2);
 
 /// How long a session without a terminal outlasts its process, while other processes hold its output open.

@@ -11,8 +11,8 @@ use engine_types::error::chain;
 
 use super::{Kernel, Overlays, lock};
 
-/// The name of the underlay's file. The other files in its directory are named by network ID, and this name is too
-/// short to be an ID.
+/// The name of the underlay's file. Each overlay's file in the same directory is named by its network ID, and this name
+/// is too short to be an ID.
 const UNDERLAY_FILE: &str = "underlay";
 
 impl Overlays {

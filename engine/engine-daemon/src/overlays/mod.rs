@@ -211,7 +211,8 @@ impl Daemon {
     ///
     /// Such a network may still be in use, because `docker stack rm` deletes networks while their tasks are still
     /// stopping. It is then added back to `desired` and reported as an error, which makes the agent try again. A new
-    /// network that needs the same name or VNI is postponed until the old network is gone.
+    /// network that needs the same name or VNI is postponed until the old network is gone. Standalone containers do not
+    /// delay such a replacement, and the removal of the ingress network is never delayed.
     fn remove_obsolete(
         &self,
         kernel: &mut Kernel,
