@@ -16,7 +16,8 @@ use std::net::IpAddr;
 
 pub use file::parse;
 
-/// The chain that every forwarded packet passes through first.
+/// The chain that the `filter` table's `FORWARD` chain jumps to. The jump comes first, unless the rules file places it
+/// elsewhere.
 pub const USER_CHAIN: &str = "DOCKER-USER";
 
 /// The tables of one file.

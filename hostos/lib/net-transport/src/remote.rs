@@ -42,8 +42,8 @@ impl Remote {
 
     /// Sends a request, and returns when the response begins. The caller sets the deadline.
     ///
-    /// The server may just have closed a pooled connection, so only a `GET`, which is safe to repeat, uses the pool. If
-    /// that attempt fails, the `GET` is repeated on a new connection.
+    /// The server may just have closed a pooled connection, so only a `GET`, which is safe to repeat, takes a
+    /// connection from the pool. If that attempt fails, the `GET` is repeated on a new connection.
     ///
     /// # Errors
     /// Fails if a connection cannot be opened, or if it breaks.

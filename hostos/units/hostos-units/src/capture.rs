@@ -32,7 +32,7 @@ struct Capture {
     line: Vec<u8>,
 }
 
-/// The maximum length of a line, in bytes. Longer lines are cut into pieces.
+/// The length in bytes at which an unfinished line is cut. A piece can exceed this length by up to one read.
 const LONGEST_LINE: usize = 48 * 1024;
 /// The number of bytes to read from one process before serving the other processes.
 const TURN: usize = 64 * 1024;

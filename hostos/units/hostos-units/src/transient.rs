@@ -8,7 +8,8 @@ use units_api::TRANSIENT_KEY;
 use crate::supervisor::Supervisor;
 
 impl Supervisor {
-    /// Unloads each transient unit that has ended since the last call, and deletes its file.
+    /// Unloads each transient unit that has stopped since the last call, and deletes its file. A unit stays if it has a
+    /// pending job, or if its `X-RemoveWhen=` does not list its state.
     pub(crate) fn remove_transient_units(&mut self) {
         for name in std::mem::take(&mut self.units.host.stopped) {
             let path = self.units.host.options.transient_dir.join(&name);

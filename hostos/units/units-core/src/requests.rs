@@ -160,8 +160,8 @@ impl<H: Host> Units<H> {
         }
     }
 
-    /// Unloads the entries of units that have no file. Otherwise clients could exhaust the memory of PID 1 by querying
-    /// names that do not exist.
+    /// Queues for unloading the units that have no file and no relation to another unit. Otherwise clients could
+    /// exhaust the memory of PID 1 by querying names that do not exist.
     pub fn forget_missing_units(&mut self) {
         let unknown = self.names.values().copied().filter(|id| {
             let unit = self.unit(*id);

@@ -25,7 +25,7 @@ pub struct Units<H> {
     pub(crate) units: Vec<Unit>,
     pub(crate) names: BTreeMap<UnitName, UnitId>,
     pub(crate) load_queue: VecDeque<UnitId>,
-    /// The units whose file was removed, and which are waiting to be unloaded.
+    /// The units whose file was removed or never found, and which are waiting to be unloaded.
     pub(crate) removed: Vec<UnitId>,
     /// The services that sockets with `Accept=yes` have started, oldest first.
     pub(crate) connection_instances: Vec<UnitId>,

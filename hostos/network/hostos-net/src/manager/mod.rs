@@ -43,8 +43,8 @@ use self::running::Running;
 /// How much longer to wait for a lease once a router has provided an IPv6 address.
 const LEASE_AFTER_IPV6: Duration = Duration::from_secs(10);
 
-/// The link index that stands for the missing card on a machine without any network card, so that the boot has a link
-/// to wait for. No real link has this index.
+/// The link index under which a machine without any network card reports `NoLink`, so that waiting for the network
+/// fails with that error. No real link has this index.
 const MISSING_LINK: u32 = 0;
 
 /// The paths of the files that the network manager writes.

@@ -13,8 +13,8 @@ use crate::links::{Links, NetworkError};
 /// How many times a VLAN checks whether its parent is up, and the pause between checks.
 const PARENT: (u32, Duration) = (500, Duration::from_millis(10));
 
-/// Sets the link's hardware address and MTU, removes the addresses and routes of an earlier configuration, and brings
-/// the link up. The `leased` address is kept.
+/// Sets the link's hardware address and MTU, removes the IPv4 addresses and routes of an earlier configuration, and
+/// brings the link up. The `leased` address and the plan's static addresses are kept.
 pub(super) async fn prepare(
     links: &Links,
     plan: &Plan,

@@ -9,8 +9,8 @@ use units_core::Options;
 
 use super::rate_limit::Rate;
 
-/// The default size of an in-memory journal. It is also the least space that the journal may use on a disk, however
-/// small or full the disk is.
+/// The default size of an in-memory journal. A small or full disk does not shrink the journal below this size either,
+/// although a configured maximum can.
 const SMALL: u64 = 64 << 20;
 
 /// The settings from `journald.conf` and its drop-ins.

@@ -80,7 +80,7 @@ fn legacy_weight(text: &str, range: std::ops::RangeInclusive<u64>, usual: u64) -
     Some((weight * 100 / usual).clamp(1, 10_000).to_string())
 }
 
-/// Parses `Delegate=`, which is a boolean or a list of controllers. Any list counts as true.
+/// Parses `Delegate=`, which is a boolean or a list of controllers. Any list of known controllers counts as true.
 fn delegate(text: &str) -> Option<bool> {
     const CONTROLLERS: [&str; 9] =
         ["cpu", "cpuacct", "cpuset", "io", "blkio", "memory", "devices", "pids", "bpf-firewall"];

@@ -93,8 +93,8 @@ impl<'a> Tree<'a> {
         self.steps.iter().any(hides)
     }
 
-    /// Returns whether `path`, which is missing from this tree, exists on the host and is missing only because the unit
-    /// has a `RootDirectory=`. The unit cannot see such a path, so the path needs no rule.
+    /// Returns whether the unit has a `RootDirectory=` and `path`, which is missing from this tree, exists on the host.
+    /// The unit cannot see such a path, so the path needs no rule.
     pub(super) fn leaves_out(&self, host: &Tree<'_>, path: &Path) -> Result<bool, String> {
         Ok(self.root != host.root && host.node(&host.resolve(path)?)?.is_some())
     }

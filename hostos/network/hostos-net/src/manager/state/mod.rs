@@ -35,8 +35,8 @@ const CARRIER: Duration = Duration::from_secs(10);
 pub(super) const LEASE: Duration = Duration::from_secs(30);
 /// How long to wait for a DHCP server before falling back to a stored lease that is still valid.
 const LEASE_KNOWN: Duration = Duration::from_secs(8);
-/// The maximum number of attempts to apply a setting that the kernel rejects. After that, the setting is retried only
-/// when something else changes.
+/// The maximum number of retries, after the first attempt, for a setting that the kernel rejects. After that, the
+/// setting is retried only when something else changes.
 const RETRIES: u32 = 5;
 
 /// The status of a link as reported by the kernel.
