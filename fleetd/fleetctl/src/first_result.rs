@@ -32,8 +32,8 @@ pub(crate) enum Verdict {
     NotYet(Option<String>),
 }
 
-/// Returns why a unit with this content has failed on some machine. Returns `None` if it has not, or if the server is
-/// the original fleetd, which does not report failures.
+/// Returns why a unit with this content has failed on some machine. Returns `None` if it has not, if the request fails,
+/// or if the server is the original fleetd, which does not report failures.
 pub(crate) async fn failure(client: &Client, name: &str, hash: &str) -> Option<String> {
     let mut reports = client.why(name).await.ok()?.reports?.into_iter();
     Some(reports.find(|report| report.hash == hash && report.outcome == Outcome::Failed)?.sentence)

@@ -34,7 +34,8 @@ pub struct Check {
     /// Whether the units in `were_down` must be running after the change. If false, a unit that stays down only causes
     /// a warning, since the change did not break it.
     needs_recovery: bool,
-    /// The other active units on each machine that runs the changed unit or a unit that the changed unit displaces.
+    /// Maps each neighbour to the machines on which it was active before the change. A neighbour is another unit that
+    /// shared a machine with the changed unit, or with a unit that the changed unit displaces.
     neighbours: BTreeMap<String, BTreeSet<String>>,
     /// The machines on which the failure of a neighbour fails the check.
     pub(crate) watched: BTreeSet<String>,

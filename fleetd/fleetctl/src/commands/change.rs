@@ -176,8 +176,8 @@ async fn warn_if_mounted(client: &Client, name: &str) -> Result<(), CliError> {
     Ok(())
 }
 
-/// Warns if a unit is running although it was never launched through fleet. As in fleet, machines stop only launched
-/// units, so the command will not stop such a unit.
+/// Warns if a unit is running although fleet has only loaded it. As in fleet, machines stop only launched units, so the
+/// command will not stop such a unit.
 async fn warn_if_started_otherwise(client: &Client, name: &str, action: &str) -> Result<(), CliError> {
     let runs = |state: &UnitState| {
         ["active", "activating", "reloading"].contains(&state.systemd_active_state.as_str())

@@ -1,7 +1,7 @@
 //! Waits for units to stop without blocking the agent, and records which other units stop with them.
 //!
-//! The agent must keep publishing states during the wait, because a moved unit's next machine starts the unit only once
-//! this machine no longer reports a state for it.
+//! The agent must keep publishing states during the wait, because a moved unit's next machine starts the unit as soon
+//! as this machine no longer reports a state for it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::LazyLock;

@@ -1,5 +1,5 @@
 //! `images`, an extension to fleet's API. It records which build of an image tag all machines have received, so that
-//! the next deploy of that tag replaces the tasks that run another build.
+//! the next deploy of a service with that tag replaces the service's tasks if the build has changed.
 
 use fleet_join::CertificateRole;
 use fleet_registry::RegistryError;

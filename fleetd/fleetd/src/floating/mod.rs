@@ -64,8 +64,9 @@ impl Floating {
         self.listed.borrow().contains(&address)
     }
 
-    /// Stops the candidates, and waits until they have handed their addresses to other managers. This needs neither the
-    /// disk nor the store.
+    /// Stops the candidates, and waits until they have handed their addresses to other managers, for at most
+    /// `HANDOVER_TIMEOUT`. An address that no other manager can take stays on this machine. This needs neither the disk
+    /// nor the store.
     pub(crate) async fn hand_over(&self) {
         self.is_leaving.send_replace(true);
         let mut reports = self.reports.subscribe();

@@ -23,7 +23,7 @@ const HANDOVER_TIMEOUT: Duration = Duration::from_secs(60);
 /// The timeout for reaching a quorum, which is longer than an election.
 const QUORUM_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Stops this node's units and tasks, and then notifies a manager that the node is leaving. There is no session if the
+/// Stops this node's units and tasks, and then notifies a manager that the node is leaving. `running` is `None` if the
 /// node is locked or broken.
 pub(super) async fn withdraw(
     running: Option<(&mut Session, &Config)>,

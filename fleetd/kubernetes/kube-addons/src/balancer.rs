@@ -3,8 +3,8 @@
 //! All Services share those addresses, so only one Service can have a given port. Other Services that request the port
 //! stay pending, and an event says why. A node where another program uses the port is left out, also with an event.
 //!
-//! A floating address of the cluster is listed first, provided that the Service is reachable on every manager that may
-//! hold the address.
+//! A floating address of the cluster is listed first, provided that the Service is reachable on every ready manager
+//! that may hold the address.
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
@@ -17,7 +17,7 @@ use serde_json::{Value, json};
 
 use crate::writes::Write;
 
-/// The ports that no Service may take, because redirecting them would make the machines unreachable.
+/// The ports that no Service may take, because the machines' own services need them.
 const RESERVED: &[(&str, u16, &str)] = &[
     ("TCP", 22, "ssh"),
     ("TCP", 2376, "the Docker API"),
@@ -105,8 +105,8 @@ pub(crate) fn plan(
     plan
 }
 
-/// Returns the floating addresses that can be listed for a Service. An address qualifies if every node that may hold it
-/// is among the `serving` nodes.
+/// Returns the floating addresses that can be listed for a Service. An address qualifies if every ready node that may
+/// hold it is among the `serving` nodes.
 fn floating_addresses(nodes: &Snapshot<Node>, serving: &[Ipv4Addr]) -> Vec<Ipv4Addr> {
     let mut is_served = BTreeMap::new();
     for node in nodes.iter().filter(|node| node.is_ready()) {

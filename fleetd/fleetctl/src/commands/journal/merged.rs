@@ -18,8 +18,7 @@ use crate::{cli::JournalArgs, client::Client, error::CliError, machines::Machine
 
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 const BACKLOG_TIMEOUT: Duration = Duration::from_secs(60);
-/// The number of past lines requested when following begins, so that no line written since the previous request is
-/// missed.
+/// The number of past lines requested when following begins, to cover the lines written since the previous request.
 const OVERLAP: u32 = 1000;
 
 /// A unit on a machine.

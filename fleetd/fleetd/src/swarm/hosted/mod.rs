@@ -1,8 +1,8 @@
 //! Hosted nodes: every machine of an rmachine cluster is automatically a swarm node.
 //!
-//! `engine` serves the engine's socket. On a machine that rmachine configured, `follow` applies the role, root CA and
-//! lock setting that the swarm specifies, and `moves` handles address changes. Daemons that were configured by hand are
-//! left as they are.
+//! `engine` serves the socket through which the engine calls this node. On a machine that rmachine configured, `follow`
+//! applies the role, root CA and lock setting that the swarm specifies, and `moves` handles address changes. Daemons
+//! that were configured by hand are left as they are.
 
 mod engine;
 mod follow;
@@ -85,8 +85,8 @@ pub(crate) fn complete(mut config: Config) -> Config {
     config
 }
 
-/// Stops the swarm's tasks or leaves them running when fleetd is signalled to end. Like units, tasks are stopped only
-/// if fleetd's service is stopped for good.
+/// Stops the swarm's tasks or leaves them running when fleetd is signalled to end. Like units, tasks are stopped if
+/// fleetd's service is stopped for good. They are also stopped if the machine is shutting down or its disk has failed.
 pub(crate) async fn depart(config: &Config, session: &Session) {
     let Some(node) = &session.node else { return };
     // Where rmachine named the service, no control group is needed to find it.

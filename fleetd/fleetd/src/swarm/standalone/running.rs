@@ -111,7 +111,7 @@ impl Running {
 
     /// Stops the node's tasks or leaves them running when the engine stops. The tasks keep running if the engine is
     /// restarting. They also keep running on the only manager, since the whole store stops with it and nothing could
-    /// replace them.
+    /// replace them. In both cases they are still stopped if the machine is shutting down or its disk has failed.
     pub(super) async fn depart(&mut self) {
         self.session.agents.shutdown().await;
         let is_only_manager = self.kvd.is_some() && self.state.stores.is_empty();
