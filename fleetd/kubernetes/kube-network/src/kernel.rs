@@ -71,8 +71,8 @@ impl Kernel {
         proxy.checks
     }
 
-    /// Returns the listener of a node port that is in use: either a pod that has the port as its `hostPort`, or the
-    /// node itself.
+    /// Returns the address of the listener on a port of this node, or `None` if the port is free. The listener is
+    /// either a pod that has the port as its `hostPort`, or the node itself.
     fn listener(&self, protocol: Protocol, port: u16) -> Option<SocketAddrV4> {
         let own = SocketAddrV4::new(self.settings.node_address, port);
         let bound = match protocol {

@@ -15,7 +15,8 @@ use crate::nodes::Nodes;
 use crate::store::Store;
 use crate::{certificates, peer};
 
-/// Starts this node's tasks, which run forever. Only the network task reacts to a change of the settings.
+/// Returns this node's tasks for the caller to spawn. They run forever. Only the network task reacts to a change of the
+/// settings.
 pub(crate) async fn start(
     member: &Member,
     settings: &Settings,

@@ -58,7 +58,7 @@ pub struct Endpoint {
     pub host: String,
     /// The container's name.
     pub name: String,
-    /// Additional names that resolve to only this address: the short container id, and a plain container's aliases.
+    /// Additional names of this individual address: the short container id, and a plain container's aliases.
     pub aliases: Vec<String>,
     /// Whether the endpoint gets a service's traffic: it is running, healthy, not about to stop, and on a machine that
     /// is up.

@@ -62,8 +62,8 @@ impl Listener {
     }
 }
 
-/// Binds a Unix socket, replacing any socket left by an earlier run. No connection is accepted before the socket's mode
-/// is set.
+/// Binds a Unix socket. An existing socket is replaced if no process listens on it. No connection is accepted before
+/// the socket's mode is set.
 async fn bind_unix(path: &str) -> io::Result<UnixListener> {
     if fs::metadata(path).is_ok_and(|it| it.file_type().is_socket())
         && UnixStream::connect(path)

@@ -85,8 +85,8 @@ impl Control {
         swarm_core::explain::explain(&mirror.state, name, &others, now())
     }
 
-    /// Reports which replicas have left data behind on a node or are waiting for their data, and which would be
-    /// affected in that way by a drain.
+    /// Reports which replicas have left data behind on a node or are waiting for their data, and what a drain of each
+    /// node would do to the replicas that have data there.
     pub async fn volume_report(&self) -> Result<swarm_core::homes::Report> {
         self.read_with_homes(|state, homes| Ok(swarm_core::homes::report(state, homes))).await
     }

@@ -16,8 +16,8 @@ pub(crate) struct Mirror {
     pub(crate) homes: Homes,
     /// The state contains every write up to this revision; 0 until it is loaded.
     pub(crate) revision: i64,
-    /// The revision at which this copy of the state last saw the key [`keys::SERIAL`] change. Every write by a user
-    /// changes that key.
+    /// The revision of the key [`keys::SERIAL`] in this copy of the state, or 0 if the key does not exist. Every write
+    /// by a user changes that key.
     pub(crate) serial: i64,
     /// What machines report as wrong with themselves.
     pub(crate) problems: BTreeMap<String, String>,

@@ -6,7 +6,8 @@
 //!
 //! A store that is full accepts only deletions. A removal then deletes the serial instead of writing it.
 //!
-//! Users write rarely, and the writes of the leader and of machines do not touch the serial.
+//! Users write rarely. Machines never touch the serial, and the leader changes it only when it writes the record of a
+//! service or a node.
 //!
 //! Only the removal of a node takes more than one transaction. It holds that node's lock, `lock/M` below the swarm's
 //! root.

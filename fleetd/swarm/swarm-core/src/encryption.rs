@@ -44,7 +44,8 @@ pub(crate) fn decide(state: &State, spec: &mut NetworkSpec) -> Result<bool> {
 }
 
 /// Returns the default encryption option, which is the option of the `ingress` network. An upgrade therefore does not
-/// turn encryption on in an existing swarm, whose firewalls may not pass WireGuard yet.
+/// turn encryption on in an existing swarm, whose firewalls may not pass WireGuard yet. Without an `ingress` network,
+/// the default is to encrypt if a node has a public address and all nodes can encrypt.
 fn default(state: &State) -> Option<&str> {
     if let Some(ingress) = state.ingress() {
         return ingress.spec.options.get(OPTION).map(String::as_str);

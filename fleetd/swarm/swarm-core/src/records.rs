@@ -11,8 +11,8 @@ use swarm_api::{
     TaskSpec, TaskState, TaskStatus, Timestamp, UpdateStatus, Version,
 };
 
-/// The stored record of a service. Only users and automatic rollbacks write it, so the progress of an update never
-/// invalidates the version that a client has read.
+/// The stored record of a service. Only users, the autoscaler and automatic rollbacks write it, so the progress of an
+/// update never invalidates the version that a client has read.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ServiceRecord {

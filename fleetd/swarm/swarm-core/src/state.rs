@@ -39,7 +39,8 @@ pub struct State {
     pub grants: BTreeMap<(String, String), GrantRecord>,
 }
 
-/// A single write to one of the maps of [`State`], given as a key and its new value. A value of `None` deletes the key.
+/// A single write to the swarm's records. Most variants hold a key of the corresponding map of [`State`] and its new
+/// value. A value of `None` deletes the record.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Change {
     Cluster(Option<Box<Swarm>>),

@@ -79,7 +79,7 @@ impl Pass {
         Ok(None)
     }
 
-    /// Returns the view of kv if this node has all its programs in the desired version, and `None` otherwise.
+    /// Returns the view of kv, or `None` if kv could not be read or this node lacks a program in the desired version.
     fn view_for_upgrade(&self, desired: Version) -> Option<&View> {
         if self.node.missing(desired).is_empty() { self.view() } else { None }
     }

@@ -1,8 +1,8 @@
 //! Enforces NetworkPolicy: watches the objects, and installs the rules that `kube-policy` compiles from them.
 //!
 //! A cluster without policies has no rules, and its pods are not watched. A new process changes nothing until it has
-//! all objects, and no pod is connected meanwhile (see [`admission`]), so a restart never lets forbidden traffic
-//! through.
+//! all objects, and no pod is connected meanwhile (see [`admission`]), so a restart does not let through traffic that
+//! was blocked before.
 
 mod admission;
 mod enforcer;

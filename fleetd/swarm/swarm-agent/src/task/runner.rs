@@ -1,7 +1,7 @@
 //! Drives one task by inspecting its container, taking the next step and reporting the result.
 //!
-//! A task with an overlay address is stopped only two seconds after it was taken out of the load balancers. The delay
-//! is fixed because other machines learn of the removal through their own watches and do not acknowledge it.
+//! A task with an overlay address is not stopped until two seconds after it was taken out of the load balancers. The
+//! delay is fixed because other machines learn of the removal through their own watches and do not acknowledge it.
 
 use std::ops::ControlFlow;
 use std::sync::Arc;

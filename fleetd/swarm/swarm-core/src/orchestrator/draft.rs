@@ -38,8 +38,8 @@ impl<'a> Draft<'a> {
         self.services.values().flat_map(Slots::values).flatten().map(|task| &**task)
     }
 
-    /// Adds the changed tasks to the plan. Stopping a task and creating its replacement are one step, so a slot is
-    /// never seen with no live task, or with both tasks live.
+    /// Adds the changed tasks to the plan. Stopping a task and creating its replacement are one step, so the store
+    /// never has one of these two changes without the other.
     pub(super) fn write(self, pass: &mut Pass<'_>) {
         let state = pass.state;
         for tasks in self.services.into_values().flat_map(Slots::into_values) {

@@ -78,9 +78,9 @@ impl<'a> Mesh<'a> {
         released
     }
 
-    /// Withdraws the ingress balancer of each node that is out of contact, so that other nodes drop the traffic that it
-    /// forwards until it is back. Such a node still forwards clients to outdated addresses, which may by now belong to
-    /// a different service.
+    /// Withdraws the ingress balancer of a node that is out of contact, once another node's task releases its ingress
+    /// address. Other nodes then drop the traffic that the absent node forwards until it is back. Such a node still
+    /// forwards clients to outdated addresses, which may by now belong to a different service.
     fn fence_stale_balancers(&mut self) {
         let state = self.state;
         let Some(ingress) = state.ingress() else { return };
