@@ -35,7 +35,7 @@ pub(crate) enum Aim {
     /// At most this fraction of dockerd's figure.
     AtMostOfDockerd(f64),
     /// The figure must be at most this multiple of the floor. The floor is the time that the kernel needs for the same
-    /// work without an engine.
+    /// work without an engine or, for a growth figure, the engine's own time with fewer containers.
     AtMostOfFloor(f64),
     /// At least this multiple of dockerd's figure.
     TimesDockerd(f64),

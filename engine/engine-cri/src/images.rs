@@ -1,10 +1,10 @@
 //! Implements the CRI image service, using the same image store as the Docker API.
 //!
-//! **A local tag is not looked up in a registry.** A tag is local if its image was built, loaded, imported or tagged
-//! here and never pulled or pushed, so that the image has no digest in the tag's repository. kubelet pulls a `latest`
-//! tag for every container. Without this rule, the pull of a freshly built `app:latest` would fail, or replace it with
-//! an unrelated image of the same name. All other names are looked up in their registry at each pull, with the pod's
-//! credentials.
+//! **A local tag is not looked up in a registry.** A tag is local if its image has no digest in the tag's repository.
+//! That is the case if the image was built, loaded, imported or tagged here, and never pulled from or pushed to that
+//! repository. kubelet pulls a `latest` tag for every container. Without this rule, the pull of a freshly built
+//! `app:latest` would fail, or replace it with an unrelated image of the same name. All other names are looked up in
+//! their registry at each pull, with the pod's credentials.
 //!
 //! kubelet deletes unused images when the disk fills. To protect the images that kubelet did not pull, they are
 //! reported as `pinned`.

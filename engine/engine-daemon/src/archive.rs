@@ -201,8 +201,8 @@ impl Daemon {
 }
 
 /// Whether a path in a running container is inside one of the runtime's mounts, or contains such a mount. The runtime
-/// mounts only at `/proc`, `/sys` and `/dev`, but the path is resolved first, because a symbolic link may lead there
-/// from anywhere.
+/// mounts only at `/proc`, `/sys` and `/dev`, but other paths are resolved and checked too, because a symbolic link may
+/// lead there from anywhere.
 fn meets_runtime(live: &SafeRoot, path: &str) -> bool {
     const PROC: i64 = 0x9fa0;
     const SYSFS: i64 = 0x6265_6572;

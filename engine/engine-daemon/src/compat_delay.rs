@@ -76,8 +76,8 @@ impl Container {
         self.removal_waiters.join()
     }
 
-    /// Delays the removal of a `--rm` container until it is [`SHORTEST_LIFE`] old, so that clients can still request
-    /// its output. The delay ends as soon as a client waits for the removal.
+    /// Delays the removal of a `--rm` container until [`SHORTEST_LIFE`] has passed since its start, so that clients can
+    /// still request its output. The delay ends as soon as a client waits for the removal.
     pub(crate) async fn before_removal(&self) {
         let mut joined = std::pin::pin!(self.removal_waiters.joined.notified());
         // From here on no one who joins is missed.
@@ -104,7 +104,7 @@ impl Daemon {
     }
 
     /// Waits until the exited `--rm` containers for which `uses` returns true are removed, so that they no longer keep
-    /// a volume or image in use.
+    /// a volume or image in use. Gives up on a container if its removal fails or takes longer than `REMOVAL`.
     pub(crate) async fn finish_removals(&self, uses: impl Fn(&Record) -> bool) {
         let all = self.containers.all();
         for container in all.into_iter().filter(|c| uses(&c.record())) {

@@ -1,8 +1,9 @@
 //! Runs one classic build. Each step of the needed stages is taken from the cache, copies files, or runs in a
 //! container.
 //!
-//! The builder runs on blocking threads, and waits for async work only to run a step or pull an image. The layers of
-//! steps are owned by guards that remove them on drop, so only finished images outlive a build.
+//! The builder runs on blocking threads, and blocks on async work such as running a step, pulling an image or
+//! downloading a file. The layers of steps are owned by guards that remove them on drop, so only finished images
+//! outlive a build.
 
 use std::os::fd::AsFd;
 use std::sync::{Arc, OnceLock};

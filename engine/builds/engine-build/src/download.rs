@@ -62,7 +62,7 @@ const PARTIAL: &str = "partial";
 const UNNAMED: &str = "file";
 
 impl Builder {
-    /// Downloads `url`. Fails if the download has no file name and `destination` is a directory.
+    /// Downloads `url`. Fails if the download has no file name and `destination` ends with `/`.
     pub(crate) fn download(&mut self, url: &str, destination: &str) -> Result<Downloaded, BuildError> {
         let failed = |error: std::io::Error| BuildError::failed(format!("ADD failed: {url}: {error}"));
         let path = self.store.scratch();

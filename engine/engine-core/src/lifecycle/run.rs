@@ -12,7 +12,7 @@ use crate::timestamp::Nanos;
 /// The initial delay between restart attempts. The delay doubles after each attempt.
 const FIRST_DELAY: Duration = Duration::from_millis(100);
 const LONGEST_DELAY: Duration = Duration::from_secs(60);
-/// A run of at least this length counts as a success, and resets the restart delay to its initial value.
+/// A run longer than this counts as a success, so the restart that follows it uses the initial delay.
 const LONG_RUN: Nanos = 10_000_000_000;
 
 /// How a program ended.

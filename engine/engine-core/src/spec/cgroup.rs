@@ -69,7 +69,7 @@ pub fn resources(host: &HostConfig) -> Resources {
 }
 
 /// Rejects out-of-range CPU shares, which the kernel would silently clamp. The check applies only to cgroup v1 hosts,
-/// because only there can the runtime read the value back.
+/// where the runtime can read the value back.
 pub(super) fn check_shares(shares: i64, system: &dyn System) -> Result<()> {
     let bound = match shares {
         1 => "minimum allowed cpu-shares is 2",

@@ -47,8 +47,8 @@ impl Scope<'_> {
         })
     }
 
-    /// Expands the value of `--from` or `from=`. Fails if the value expands to nothing, because an unset variable must
-    /// not select the main context.
+    /// Expands the value of `--from` or `from=`. Fails if a non-empty value expands to nothing, because an unset
+    /// variable must not select the main context.
     pub(super) fn source_name(&self, written: &str) -> Result<String, String> {
         match self.expander.word(written)? {
             name if name.is_empty() && !written.is_empty() => {

@@ -64,7 +64,7 @@ pub trait Engine: Send + Sync {
     ) -> BoxFuture<'a, Result<ImageId, String>>;
 
     /// Pulls an image like [`Engine::pull`]. The image is added to the lease as soon as it is stored, so that it cannot
-    /// be removed.
+    /// be removed. The default implementation only calls `pull`, and ignores the lease.
     fn pull_leased<'a>(
         &'a self,
         _lease: &'a Lease,

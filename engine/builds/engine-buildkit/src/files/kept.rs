@@ -36,9 +36,9 @@ pub(crate) struct Contexts {
     turns: Mutex<HashMap<Key, Weak<tokio::sync::Mutex<()>>>>,
 }
 
-/// The shared key and the name of a client's directory, which together identify its tree. The shared key combines the
-/// session's key with the directory's own. If it is empty, no later build can be matched to the tree, so the tree is
-/// deleted after its build.
+/// The shared key and the name of a client's directory, which together identify its tree. The shared key is the
+/// session's key, followed by the directory's own key if it has one. If the shared key is empty, no later build can be
+/// matched to the tree, so the tree is deleted after its build.
 type Key = (String, String);
 
 struct Kept {

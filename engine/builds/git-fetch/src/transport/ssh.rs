@@ -1,7 +1,8 @@
 //! Runs `git-upload-pack` over ssh, authenticating with the keys in the user's ssh agent.
 //!
-//! A build has no access to the user's `known_hosts`, so any host key is accepted, as in BuildKit. The key is checked
-//! only if the host is among this machine's own known hosts. The agent is never forwarded to the server.
+//! A build has no access to the user's `known_hosts`, so the host key is checked only if the host is among this
+//! machine's own known hosts. For other hosts, any key is accepted, as in BuildKit. The agent is never forwarded to the
+//! server.
 
 use std::io;
 use std::mem::discriminant;
