@@ -104,7 +104,8 @@ impl Cluster {
         response
     }
 
-    /// Sends a modifying request exactly once, to a member that has just answered.
+    /// Sends a modifying request without retrying it. If there are several members, it goes to one that has just
+    /// answered.
     pub(crate) async fn change(&self, request: Request) -> Result<Response<Incoming>> {
         self.fleet[self.find_member().await?].call_fleet(request).await
     }

@@ -1,7 +1,7 @@
 //! Plans changes to the members of the store.
 //!
 //! A new member is a learner until it has caught up, so an unreachable new member cannot break the quorum. Each plan is
-//! computed from the member list alone, and can therefore be repeated after a failure.
+//! computed from the current members, not from earlier steps, and can therefore be repeated after a failure.
 
 use std::collections::BTreeMap;
 

@@ -264,8 +264,8 @@ async fn trusted_authority(member: &str, token: &JoinToken) -> Result<Certificat
     Ok(CertificateDer::from_pem_slice(authority.as_bytes()).map_err(unreadable).map_err(JoinError::from)?)
 }
 
-/// Builds the credentials from a response. The certificate must have been issued by the CA that verified the
-/// connection, regardless of which CA the response names.
+/// Builds the credentials from a response. Fails if the response names a different CA from the one that verified the
+/// connection.
 fn joined(answered: Answered, key: String) -> Result<Joined, JoinError> {
     let Answered { member, reply, authority } = answered;
     let reply: JoinReply =

@@ -1,5 +1,5 @@
 //! A single-use invitation for one machine, which an unattended machine gets in its config. At worst, an eavesdropper
-//! can use the invitation first, which is noticed when the real machine fails to join.
+//! can join as that machine first, which is noticed when the real machine fails to join.
 //!
 //! As with every token, the store holds only the digest of the secret.
 

@@ -10,7 +10,7 @@ use crate::error::Error;
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Checks that the store keeps its quorum if the machine at `address` restarts while the machines in `restarting` are
-/// down. A store's only member may always restart, since waiting would not help.
+/// down. A machine without a voting member always passes. So does the store's only voter, since waiting would not help.
 pub(crate) async fn check(client: &Client, address: &str, restarting: &[&str]) -> Result<(), Error> {
     let mut voters = client.members().await?;
     voters.retain(|member| !member.is_learner);

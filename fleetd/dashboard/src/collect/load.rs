@@ -73,7 +73,8 @@ impl Backoff {
     }
 
     /// Pauses after a failed read of the store. If the store was responding promptly (`was_prompt`), the usual growing
-    /// pause applies. Otherwise the failure is blamed on an outage, and the read is retried as soon as the outage ends.
+    /// pause applies. Otherwise the failure is blamed on an outage, and the pause is short. In both cases, this then
+    /// waits up to `MAX_DELAY` for the store to respond promptly.
     pub(super) async fn wait_for(&mut self, store: &StoreLoad, was_prompt: bool) {
         if was_prompt {
             self.wait().await;

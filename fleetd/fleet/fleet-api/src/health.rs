@@ -8,7 +8,8 @@ pub const NO_QUORUM: &str = "The swarm does not have a leader. It's possible tha
 /// A swarm node's error when a request times out although the store has a leader.
 pub const SLOW_STORE: &str = "This node does not reach the swarm's store (no answer in time), although that has a leader. A \
     manager may be overloaded.";
-/// The prefix of a swarm node's error message after any store timeout. Released versions send and match this text.
+/// The prefix of a swarm node's error message when the store does not answer, as in `SLOW_STORE`. Released versions
+/// send and match this text.
 pub const STORE_SILENT: &str = "This node does not reach the swarm's store (no answer";
 
 /// Returns whether a swarm node's error is a form of [`NO_QUORUM`] or [`SLOW_STORE`].

@@ -1,5 +1,5 @@
-//! Stores the records of rolling updates. The caller defines the content of a record, and every write is a
-//! compare-and-swap.
+//! Stores the records of rolling updates. The caller defines the content of a record. Records are written by
+//! compare-and-swap, but removed unconditionally.
 
 use fleet_unit::{UnitName, UnitOptions};
 use kv_client::{Txn, compare, op};
@@ -28,8 +28,8 @@ impl Registry {
 
     /// Writes a rollout if it is still at `revision`, and returns whether it was written.
     ///
-    /// If `replacement` is given, the same transaction changes that unit's content, provided that the unit still
-    /// exists. If the tuple's `bool` is true, the unit's [`Registry::previous`] content is left unchanged.
+    /// If `replacement` is given, the same transaction changes that unit's content. If the unit no longer exists,
+    /// nothing is written. If the tuple's `bool` is true, the unit's [`Registry::previous`] content is left unchanged.
     ///
     /// # Errors
     /// Fails if the store does not answer.

@@ -1,6 +1,6 @@
 //! Writes the scheduler's unit moves, in transactions that fail if the scheduler is no longer the leader.
 //!
-//! All moves to one machine go into one transaction, so that the machine's agent wakes only once. For a thousand
+//! Moves are batched, and sorted by their target machine so that its agent usually wakes only once. For a thousand
 //! machines with ten units each, this puts a third as much load on the store as individual writes would.
 
 use std::time::Duration;

@@ -120,8 +120,8 @@ impl Registry {
 }
 
 impl ChangeWatch {
-    /// Makes the watch skip unit states, which are most of a busy cluster's changes. Skipped changes are not parsed and
-    /// wake no task.
+    /// Makes the watch skip unit states, which are most of a busy cluster's changes. The values of skipped changes are
+    /// not parsed, and `next` does not return for them.
     #[must_use]
     pub fn without_states(self) -> Self {
         Self { states: false, ..self }
