@@ -204,8 +204,8 @@ fn needed_paths<'a>(module: &Module, modules: &[&'a Module]) -> Vec<&'a str> {
     all.into_iter().map(|at| modules[at].path.as_str()).collect()
 }
 
-/// Renders `load.devices`, which `hostos_stage1::drivers` reads. Each driver has one line: the files to load in load
-/// order, a tab, and the patterns of the devices that the driver supports.
+/// Renders `load.devices`, which `hostos_stage1::drivers` reads. Each driver that has device patterns gets one line:
+/// the files to load in load order, a tab, and the patterns of the devices that the driver supports.
 pub(crate) fn device_table(drivers: &[Module], modules: &[&Module]) -> String {
     let mut table = String::new();
     for driver in drivers {
@@ -221,7 +221,8 @@ pub(crate) fn device_table(drivers: &[Module], modules: &[&Module]) -> String {
     table
 }
 
-/// Renders `modules.devname` as depmod does. It lists the device nodes that load a module when they are opened.
+/// Renders `modules.devname` in depmod's format. It lists the character devices that load a module when they are
+/// opened.
 pub(crate) fn node_table(modules: &[&Module]) -> String {
     let line = |module: &&Module| {
         let alias = |prefix: &str| module.aliases.iter().find_map(|alias| alias.strip_prefix(prefix));

@@ -1,8 +1,8 @@
 //! Fetches and unpacks Debian's packages on any Linux, installing nothing.
 //!
-//! On a Debian host this uses [`apt`], which is already configured to reach the archive. Other hosts read a [`mirror`]
-//! directly. Both methods take the newest version from a Debian release and its security archive, and verify it against
-//! Debian's signed package lists.
+//! This uses the host's [`apt`] if it is configured for Debian's archives and the user has not named a mirror.
+//! Otherwise it reads a [`mirror`] directly. Both methods take the newest version from a Debian release and its
+//! security archive, and verify it against Debian's signed package lists.
 
 mod apt;
 mod deb;

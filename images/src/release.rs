@@ -46,8 +46,8 @@ const KERNEL_FILE: &str = "vmlinuz";
 const INITRAMFS_FILE: &str = "initrd.zst";
 const PXE_SCRIPT: &str = "boot.ipxe";
 
-/// The files that the build generates itself. Every other file in a release must either come from the recipes directory
-/// or be covered by a licence notice.
+/// The generated files that are exempt from the check for licence notices. Every other file that is checked must either
+/// come from the recipes directory or be covered by a notice.
 const GENERATED: [&str; 6] = [
     PXE_SCRIPT,
     rootfs::MODULE_LIST,

@@ -10,7 +10,8 @@ use tonic::codec::{BufferSettings, Codec};
 use tonic_prost::{ProstDecoder, ProstEncoder};
 
 const FIRST_BUFFER: usize = 512;
-/// The maximum number of bytes of a stream's messages that are batched into one send.
+/// The size in bytes at which a batch of a stream's messages is sent. The batch's last message may take it past this
+/// size.
 const BATCH: usize = 32 << 10;
 
 pub(crate) struct SmallBuffers<Out, In>(PhantomData<(Out, In)>);

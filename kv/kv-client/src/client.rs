@@ -187,7 +187,7 @@ impl Client {
     }
 
     /// Makes the client stay with the first endpoint, even during elections. The client then fails over only if that
-    /// endpoint is unreachable, a call times out, or a lease can be renewed only at another endpoint.
+    /// endpoint is unreachable, a call runs out of time, or another endpoint responds first to a retried lease renewal.
     ///
     /// Use this when the first endpoint is the local member. Failing over during an election would be pointless then,
     /// because the next endpoint may be the leader that has failed.

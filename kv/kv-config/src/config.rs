@@ -146,8 +146,8 @@ pub struct Config {
     pub storage: StorageFlags,
     pub tracing: TracingFlags,
     pub pre_vote: bool,
-    /// The amount by which the revision is raised when the state is restored from a snapshot, or when
-    /// `force_new_cluster` is set.
+    /// The amount by which the revision is raised when the state is restored from a snapshot. `forced_bump` is the
+    /// corresponding amount for `force_new_cluster`.
     pub snapshot_bump: i64,
     pub forced_bump: i64,
     /// The v3 prefix that holds the keys of /v2.

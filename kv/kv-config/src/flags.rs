@@ -287,8 +287,8 @@ fn is_switch(arg: &clap::Arg) -> bool {
 }
 
 impl Flags {
-    /// Reads the flags from a command line, from the environment, and from the configuration file that either of them
-    /// names. `args[0]` is the program.
+    /// Reads the flags from a command line and the environment. If either names a configuration file, the flags come
+    /// from that file alone. `args[0]` is the program.
     pub fn read(args: Vec<OsString>) -> Result<Self, Misuse> {
         Self::read_in(args, &Environment::of_process())
     }

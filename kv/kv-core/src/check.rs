@@ -149,8 +149,8 @@ impl Writes {
     }
 }
 
-/// Returns the keys that a branch may write. Whichever nested branches run, no key may be put twice, or both put and
-/// deleted.
+/// Returns the keys that a branch may write. Fails if a key could be put twice, or both put and deleted. One case is
+/// not detected: a nested transaction puts a key, and a later nested transaction deletes it.
 fn writes(ops: &[RequestOp]) -> Result<Writes, ErrorKind> {
     let mut all = Writes::default();
     for op in ops {

@@ -15,7 +15,7 @@ const TOKEN_LIFE: u64 = 7 * 24 * 3600;
 pub(crate) const ENTRY_LIFE: u64 = 180;
 const MAX_TOKENS: usize = 10_000;
 const MAX_ENTRIES: usize = 1_000;
-/// The maximum number of initial members of a cluster, which is the same as in etcd's own discovery service.
+/// The maximum number of initial members of a cluster.
 const MAX_MEMBERS: usize = 64;
 
 /// All tokens of a service, with their registrations.

@@ -52,8 +52,8 @@ const HANDSHAKE: Duration = Duration::from_secs(10);
 /// The type of the record that each TLS connection begins with.
 const HANDSHAKE_RECORD: u8 = 22;
 /// The maximum number of calls that a client may cancel before they have started. If a client exceeds it, its
-/// connection is closed. The limit is high because legitimate clients come close to it: `Yielding` delays the start of
-/// calls, and a client with hundreds of watches cancels them all at once.
+/// connection is closed. The limit is high because `Yielding` delays the start of calls, and a legitimate client with
+/// hundreds of watches may cancel them all at once.
 const CANCELLED_EARLY: usize = 1000;
 
 /// The frame size for snapshots between members. It is large because each frame costs a system call on both sides.
