@@ -174,8 +174,9 @@ impl Cluster {
     }
 
     /// Adds a machine that is created as a worker. A worker is never an initial member of the store, even if it boots
-    /// together with the initial members, which must be admitted first. Without an `address`, the worker gets an
-    /// address on the switch, taken from `listed` if that has a free address.
+    /// together with the initial members, which must be admitted first. Without an `address`, a worker that replaces a
+    /// member keeps that member's address. A new worker then gets an address on the switch, taken from `listed` if that
+    /// has a free address.
     ///
     /// [`Member::worker`] stays false, as for a demoted manager, because the store and not this record decides which
     /// role a member currently has.

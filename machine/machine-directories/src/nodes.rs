@@ -22,8 +22,8 @@ pub(crate) enum Scope {
     /// The file has a separate node in each share. Directories use this scope, since the kernel allows a directory only
     /// one name.
     Share(u32),
-    /// All shares use the same node for the file. Files other than directories use this scope, so that locks and memory
-    /// mappings work across overlapping shares.
+    /// All writable shares use one node for the file, and all read-only shares use another. Files other than
+    /// directories use this scope, so that locks and memory mappings work across overlapping shares.
     Everywhere { is_read_only: bool },
 }
 

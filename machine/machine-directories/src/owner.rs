@@ -55,8 +55,8 @@ impl Record {
     }
 }
 
-/// Returns the mode that a file gets on the workstation. It is never set-uid or set-gid, and always lets the owner
-/// read, because the server could not read the file's record otherwise.
+/// Returns the mode that a file gets on the workstation. It is never set-uid or set-gid. A regular file or directory is
+/// always readable by its owner, because the server could not read the file's record otherwise.
 pub(crate) fn real_mode(kind: FileType, mode: u32) -> u32 {
     let readable = match kind {
         FileType::Directory => 0o500,

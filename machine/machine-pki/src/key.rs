@@ -1,5 +1,5 @@
-//! Reads private keys in the common formats. ring reads only PKCS #8, but OpenSSL and docker-machine also write PKCS #1
-//! ("RSA PRIVATE KEY") and SEC 1 ("EC PRIVATE KEY").
+//! Reads private keys in the common formats. Keys are passed to ring as PKCS #8, but OpenSSL and docker-machine also
+//! write PKCS #1 ("RSA PRIVATE KEY") and SEC 1 ("EC PRIVATE KEY").
 
 use pkcs8::der::Encode;
 use pkcs8::der::asn1::{AnyRef, OctetStringRef};

@@ -80,8 +80,9 @@ impl Installation {
         Ok(found)
     }
 
-    /// Returns the reason why the host is not free, or `None` if it is free. A host is free if it has no engine of
-    /// ours, or if the machine that owned it has been removed from this storage path.
+    /// Returns the reason why the host is not free, or `None` if it is free. A host is free if an interrupted `create`
+    /// of this machine left the installation behind. Otherwise the host must not be a cluster member, and must either
+    /// have no engine of ours or belong to a machine that this storage path adopted and has since removed.
     fn conflict(&self, id: &str, name: &str, ca: &str) -> Option<Conflict> {
         let is_interrupted_create = self.owner_id == id || self.known_as.as_deref() == Some(name);
         if is_interrupted_create {

@@ -42,7 +42,7 @@ echo "ssh-ed25519 $(grep -v '^-' /etc/ssh/ssh_host_ed25519_key | base64 -d | tai
 "#;
 
 /// If the user has logged in to the member's cluster, makes the user's personal ssh key the member's login key and
-/// returns true. Otherwise does nothing and returns false.
+/// returns true. Fails if that user is not an administrator. Without such a login, does nothing and returns false.
 pub(crate) fn use_personal_key(machine: &Machine) -> Result<bool, Failure> {
     let Some(member) = Membership::of(&machine.record) else { return Ok(false) };
     let cluster = machine_store::Store::at(&machine.place.store)?.cluster(&member.cluster);

@@ -15,7 +15,7 @@ const ENGINE_SOCKET: &str = "/var/run/docker.sock";
 /// The maximum number of symbolic links to follow, as in Linux.
 const MAX_LINKS: usize = 40;
 
-/// The paths that, with everything below them, belong to the system that runs the containers.
+/// The paths that, with everything below them except `USER_TREES`, belong to the system that runs the containers.
 const MACHINE_TREES: &[&str] = &[
     "/boot",
     "/dev",

@@ -48,8 +48,8 @@ impl Guest {
 
     /// Returns the binfmt_misc rule, which matches little-endian executables and shared objects of any OS ABI. With the
     /// flag `F`, the kernel keeps the emulator open, so containers need no copy of it. The flag `C` is omitted so that
-    /// set-uid programs gain no privileges. That would be unsafe, since the caller can control QEMU through environment
-    /// variables.
+    /// set-uid programs gain no privileges. Granting privileges would be unsafe, since the caller can control QEMU
+    /// through environment variables.
     fn rule(&self) -> String {
         let escaped = |bytes: [u8; 20]| bytes.map(|byte| format!("\\x{byte:02x}")).concat();
         let mut magic = [0; 20];
@@ -71,8 +71,8 @@ pub struct Emulators {
 }
 
 impl Emulators {
-    /// Finds the emulators in `RMACHINE_EMULATORS`, or else among the installed programs. If neither has suitable
-    /// emulators, downloads Debian's package once.
+    /// Finds the emulators. If `RMACHINE_EMULATORS` names a directory, only that directory is searched. Otherwise uses
+    /// the emulators in `/usr/bin`, or downloads Debian's package once if those are missing or unsuitable.
     pub fn find(host: Arch, store: &Store, cancel: &Cancel) -> Result<Self, DriverError> {
         let directory = match std::env::var_os(VARIABLE).filter(|it| !it.is_empty()) {
             Some(directory) => PathBuf::from(directory),
