@@ -1,5 +1,5 @@
-//! The arm64 part of `cargo xtask test`. Every run type-checks for arm64, and `--arch arm64` runs the unit tests under
-//! qemu-user.
+//! The arm64 part of `cargo xtask test`. Every full run type-checks for arm64, and `--arch arm64` runs the unit tests
+//! under qemu-user.
 
 use std::fs;
 use std::process::Command;
@@ -13,9 +13,9 @@ use crate::{cargo, cross, current_docker, setup};
 
 const ARCH: Arch = Arch::Arm64;
 
-/// The crates that every run type-checks for arm64, because they have architecture-specific code or numbered system
-/// calls. `tidy` confines such code to these crates. They must not depend on C code, which would need the cross
-/// compiler and take minutes.
+/// The crates that every full run type-checks for arm64, because they have architecture-specific code or numbered
+/// system calls. `tidy` confines such code to these crates and a few exempt files. The crates must not depend on C
+/// code, which would need the cross compiler and take minutes.
 pub(crate) const CHECKED: &[&str] = &[
     "engine/engine-runtime",
     "engine/engine-shim",

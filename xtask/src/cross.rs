@@ -36,8 +36,9 @@ pub(crate) fn prepare_check(arch: Arch) -> Result<String> {
     Ok(if sysroot.exists() { format!("--sysroot={}", sysroot.display()) } else { String::new() })
 }
 
-/// Provides the standard library for `arch`. If the toolchain lacks it, it is built into `sysroot` with cargo's `verb`.
-/// If the toolchain has it, `sysroot` does not exist afterwards.
+/// Provides the standard library for `arch`. If the toolchain lacks it and rustup cannot add it, it is built into
+/// `sysroot` with cargo's `verb`. `sysroot` exists afterwards only if it holds such a build, from this call or an
+/// earlier one.
 fn library(arch: Arch, verb: &str, sysroot: &Path) -> Result<()> {
     let version = rustc(&["-V"])?;
     if fs::read_to_string(sysroot.join(VERSION_FILE)).is_ok_and(|built_by| built_by == version) {

@@ -1,5 +1,5 @@
-//! `cargo xtask new-kernel`: gives a finished release Debian's newest kernel, and publishes it. The task is safe to run
-//! from a timer: it compiles no program of the product, and changes nothing if there is no new kernel.
+//! `cargo xtask new-kernel`: gives a finished release Debian's newest kernel, and with `--publish` publishes it. The
+//! task is safe to run from a timer: it compiles no program of the product, and does not publish a version twice.
 
 use std::ffi::OsString;
 use std::path::PathBuf;

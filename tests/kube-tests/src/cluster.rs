@@ -44,7 +44,7 @@ pub struct Cluster {
 
 impl Cluster {
     /// Installs Kubernetes on the first manager, which makes the other nodes join. It does not wait for them; the test
-    /// step `nodes` does that. Skips the test if a program is missing.
+    /// step `nodes` does that. Fails the test if a program is missing.
     #[must_use]
     pub fn start(managers: usize, workers: usize, settings: Settings) -> Option<Self> {
         let cluster = Self::provision(managers, workers)?;

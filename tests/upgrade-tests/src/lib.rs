@@ -15,7 +15,7 @@ use serde_json::Value;
 pub const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Gives this thread, and the threads and processes that it starts, a private network and private mounts. Returns a
-/// directory to work in, or `None` if the test must be skipped.
+/// directory to work in. Fails the test if the namespaces cannot be created.
 pub fn isolate() -> Option<tempfile::TempDir> {
     if !test_kit::own_mounts_and_network() {
         return None;

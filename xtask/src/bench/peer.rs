@@ -83,8 +83,8 @@ fn measure(steps: &[fn(&mut Bench) -> Result<()>]) -> Result<Value> {
     })
 }
 
-/// Runs `work` in an empty directory. The programs are built first, unless `RMACHINE_IMAGE` is set, in which case they
-/// are measured as they were last built.
+/// Calls `work` with the path of an empty directory. The programs are built first, unless `RMACHINE_IMAGE` is set, in
+/// which case they are measured as they were last built.
 fn in_scratch(work: impl FnOnce(&Path) -> Result<Value>) -> Result<Value> {
     if std::env::var_os("RMACHINE_IMAGE").is_none() {
         setup::run(&setup::Args { references: true })?;

@@ -15,8 +15,8 @@ use crate::{
     release, setup,
 };
 
-/// A prerequisite of some tests. `long-tests.toml` has these names in lower case, with hyphens. Needs are prepared in
-/// the order of the variants.
+/// A prerequisite of some tests. `long-tests.toml` has these names in lower case, with hyphens. The needs of one test
+/// are prepared in the order of the variants.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(super) enum Need {

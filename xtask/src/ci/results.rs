@@ -67,7 +67,8 @@ impl Results {
     /// Groups the tests that have not passed into batches, one per call of nextest.
     ///
     /// Long tests that passed on another version of the code come late, since they are least likely to find a fault.
-    /// Tests that failed on this version come last, because runs with a time limit would otherwise never get past them.
+    /// Long tests that failed on this version come last, because runs with a time limit would otherwise never get past
+    /// them.
     pub(super) fn batches<'a>(&self, tests: &'a [Test]) -> Vec<Vec<&'a Test>> {
         let remaining = tests.iter().filter(|test| !self.has_passed(test));
         let (mut long, short): (Vec<_>, Vec<_>) = remaining.partition(|test| test.is_long);

@@ -1,5 +1,5 @@
-//! Replaces certificates with otherwise identical ones that expired yesterday, because a test cannot advance the
-//! workstation's clock.
+//! Replaces certificates with equivalent ones that expired yesterday, because a test cannot advance the workstation's
+//! clock.
 
 use std::fs;
 use std::path::{Path, PathBuf};
