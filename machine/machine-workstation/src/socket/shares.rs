@@ -226,7 +226,7 @@ impl Shares {
     }
 
     /// Removes the on-demand shares that no container (running or not), volume or service uses. Returns `false` if some
-    /// shares were requested too recently to tell whether they are used.
+    /// shares may have been requested too recently to tell whether they are used.
     pub(super) fn collect(&self) -> Result<bool, Failure> {
         let now = Instant::now();
         self.recent().retain(|_, requested| now.saturating_duration_since(*requested) < GRACE);

@@ -180,7 +180,7 @@ pub(crate) fn kill(context: &Context, args: &Stop) -> Result<ExitCode, Failure> 
     })
 }
 
-/// Warns if the user's shell still points to the engine's old URL.
+/// Prints a hint to run `rmachine env` again if the engine's URL has changed from `old`.
 fn note_new_url(machine: &Machine, old: Option<&str>) {
     let new = machine.driver.engine_url();
     if let (Some(old), Some(new)) = (old, new)

@@ -64,8 +64,8 @@ pub(super) fn for_cluster(context: &Context, program: &str, name: &MachineName) 
     Ok(command)
 }
 
-/// Returns whether the arguments only ask for help, which needs no cluster. A help flag that follows a command's own
-/// arguments does not count, because it may be meant for a remote command.
+/// Returns whether the arguments only ask for help, which needs no cluster. A trailing help flag does not count after
+/// `ssh`, `lock` or more than two words, because it may be meant for a command that the client runs.
 fn requests_help(words: &[String]) -> bool {
     let is_help = |word: &String| ["--help", "-h"].contains(&word.as_str());
     match words {

@@ -97,7 +97,7 @@ fn in_file(path: &str, error: Diagnostic) -> Failure {
     Failure::new(error.to_string()).hint(error.hint).code(Failure::CHECK_FAILED)
 }
 
-/// Shortens an error about conflicting flags to its first paragraph, which drops the usage text.
+/// Shortens an error from parsing flags to its first paragraph, which drops the usage text.
 pub(super) fn without_usage(failure: &Failure) -> Failure {
     let lines = failure.message.trim_start_matches("error: ").lines().map(str::trim);
     Failure::new(lines.take_while(|line| !line.is_empty()).collect::<Vec<_>>().join(" "))

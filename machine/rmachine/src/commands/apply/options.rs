@@ -1,8 +1,8 @@
 //! Normalises a machine's options from the file and from its record, and classifies how each option can be changed.
 //!
 //! Built-in drivers store their flags under similar names, but may complete or convert the values, which then seem to
-//! differ from the file. Such a spurious difference must not destroy a machine, so only the options in [`DEFINING`]
-//! lead to a replacement.
+//! differ from the file. Such a spurious difference must not destroy a machine, so of these stored flags only those in
+//! [`DEFINING`] lead to a replacement.
 
 use std::collections::BTreeMap;
 use std::path::Path;

@@ -1,5 +1,5 @@
 //! Applies the users of a cluster file. A user whose credential has expired still counts as present. A person has to
-//! hand each new token to its user, so a token is issued only if the file has changed.
+//! hand each new token to its user, so a token is issued only for a user who is missing or differs from the file.
 
 use apply_core::file::User;
 use apply_core::{Kind, Object};

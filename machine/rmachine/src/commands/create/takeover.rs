@@ -110,8 +110,8 @@ pub(super) fn run(
     Ok(())
 }
 
-/// Returns whether a failed machine must be kept as an unfinished machine. That is the case if its host still exists,
-/// and the takeover can be resumed only with the machine's directory.
+/// Returns whether a failed machine must be kept as an unfinished machine. That is the case if its host existed before
+/// the machine and so is not removed, and the takeover can be resumed only with the machine's directory.
 pub(super) fn must_stay(machine: &Machine) -> bool {
     is_older_server(machine) || is_existing_host(machine) && has_begun(&machine.place)
 }

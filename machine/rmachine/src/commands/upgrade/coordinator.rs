@@ -20,8 +20,8 @@ use serde::Serialize;
 use super::Job;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
-/// The timeout for acquiring the restart lock. It is longer than the time for which the server waits for units before
-/// it answers.
+/// How long a request for the restart lock is repeated. It is longer than the time for which the server withholds the
+/// lock while it waits for units.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(600);
 /// The interval between requests. It is not shorter because each request makes the server read the whole cluster's
 /// state, while the server's machine is busy starting tasks.

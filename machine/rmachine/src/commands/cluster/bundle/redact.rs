@@ -1,5 +1,4 @@
-//! Removes anything that looks like a secret from text. A replacement never removes a quotation mark of JSON, so JSON
-//! stays valid.
+//! Removes text that matches a known pattern of secrets. A replacement never removes a quotation mark of JSON.
 
 use std::sync::LazyLock;
 

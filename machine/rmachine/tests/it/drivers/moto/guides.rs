@@ -18,8 +18,8 @@ for name in a b c; do
 done"#;
 const STACK: &str = r#"services: { web: { image: "shop:1", command: [busybox, sleep, 1h] } }"#;
 
-/// Checks that every command block of the guides has a test step. Unlike the tests that run the guides, this one runs
-/// in CI, so a new block cannot stay untested.
+/// Checks that every command block of the cloud and team guides has a test step. Unlike the tests that run these
+/// guides, this one runs in CI, so a new block cannot stay untested.
 #[test]
 fn every_block_has_its_step() {
     cloud_blocks();

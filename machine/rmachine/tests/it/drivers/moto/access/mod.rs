@@ -9,7 +9,7 @@ use clients::Holder;
 
 use super::rig::Cloud;
 
-/// The listening ports that have no row in the table. The only one is Kubernetes' DNS, which takes no credential.
+/// The ports that may listen beyond loopback without a row in the table: Kubernetes' DNS, which takes no credential.
 const OTHER_PORTS: [u16; 1] = [10053];
 /// The route that removes the requesting machine if the request is allowed.
 const LEAVE: (&str, &str) = ("POST", "/swarm-node/leave");
