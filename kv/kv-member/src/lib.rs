@@ -1,5 +1,5 @@
-//! Handles the requests to a running member. This crate opens no ports or files; `kv-server` opens them and starts a
-//! [`Core`].
+//! Handles the requests to a running member. This crate opens neither the ports nor the log and state files;
+//! `kv-server` opens them and starts a [`Core`].
 //!
 //! - [`grpc`] has etcd's services, one file each, and [`callers`] handles authentication and permissions.
 //! - `hub` delivers watch events, [`lessor`] expires leases, and [`peer`] is the protocol between members.

@@ -85,7 +85,7 @@ impl Core {
     }
 
     /// Returns whether the member list marks this member as a learner. This may differ from its role in Raft, where a
-    /// future voter also starts as a learner.
+    /// future voter may also start as a learner.
     pub fn is_learner(&self) -> bool {
         !self.node.votes() && {
             let known = self.node.view().member(self.node.id()).ok().flatten();

@@ -97,8 +97,8 @@ impl Wire {
         self.removed.notified().await;
     }
 
-    /// Returns `peer` with two more URLs to try: its hinted URL, and the URL at which it last responded. After `member
-    /// update`, a member keeps listening at its previous URL until it restarts.
+    /// Returns `peer` with up to two more URLs to try: its hinted URL, and the URL at which it last responded. After
+    /// `member update`, a member keeps listening at its previous URL until it restarts.
     fn with_further_urls<'p>(&self, to: u64, peer: &'p Peer) -> Cow<'p, Peer> {
         let mut peer = Cow::Borrowed(peer);
         if let Some(hint) = self.hints.url(to).filter(|url| !peer.urls.contains(url)) {

@@ -58,7 +58,8 @@ pub struct Options {
     pub election: Duration,
     /// The timeout of a proposal or a read.
     pub request_timeout: Duration,
-    /// The maximum interval between flushes of the state while it changes.
+    /// The interval between flushes of the state while it changes. A few small changes may wait longer, for
+    /// `Tuning::quiet_interval`.
     pub flush_interval: Duration,
     /// The number of log entries that are kept before the stored index.
     pub kept_entries: u64,

@@ -13,8 +13,8 @@ use tokio::{sync::Notify, task::JoinSet, time::sleep};
 
 use crate::{Kind, Node, is_quorum};
 
-/// The number of probes sent to the leader, each of which may take one election timeout. Several are needed because on
-/// a slow link the first probes may only open a connection.
+/// The maximum number of consecutive probes of the leader, each of which may take one election timeout. Several are
+/// needed because on a slow link the first probes may only open a connection.
 const PROBES: usize = 3;
 /// How long further requests for leadership are ignored after a transfer that may have failed, in election timeouts.
 const PAUSE: u32 = 30;

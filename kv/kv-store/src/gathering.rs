@@ -14,8 +14,8 @@ use std::{
 use redb::StorageBackend;
 
 const MAX_COLLECTED: usize = 4 << 20;
-/// The maximum size of one write call. The kernel would cache a larger write in larger units, which slows later
-/// single-page writes.
+/// The size at which no more adjacent writes are merged into one write call. The kernel would cache a larger write in
+/// larger units, which slows later single-page writes.
 const MAX_RUN: u64 = 256 << 10;
 
 #[derive(Debug)]

@@ -48,7 +48,8 @@ pub enum OpenError {
 }
 
 impl OpenError {
-    /// Returns whether the error is caused by damaged file contents rather than by the system.
+    /// Returns whether the error is caused by the file's contents (damage or an outdated format) rather than by the
+    /// system.
     #[must_use]
     pub fn is_damage(&self) -> bool {
         use redb::{DatabaseError, StorageError};

@@ -350,7 +350,8 @@ fn zeros(frame: u64, room: u64) -> usize {
 }
 
 /// Allocates disk space for a segment, normally `usual` bytes, and returns the allocated size. On a nearly full disk it
-/// allocates less, and leaves as much space free as it allocates.
+/// allocates less, and leaves as much space free as it allocates unless the segment would then be smaller than
+/// `MIN_SEGMENT`.
 fn allocate(file: &dyn DiskFile, usual: u64) -> std::io::Result<u64> {
     let mut length = usual;
     loop {

@@ -196,8 +196,8 @@ impl Concurrency {
         }
     }
 
-    /// Deletes the client's key from the queue, unless another call may already have told the client that it owns the
-    /// lock.
+    /// Deletes the client's key from the queue, unless another call may already have told the client that it holds the
+    /// lock or has won the election.
     async fn try_to_withdraw(&self, name: &Bytes, queue_entry: &QueueEntry) -> Result<(), Status> {
         let QueueEntry { key, written, .. } = queue_entry;
         let mut compare = vec![Compare {

@@ -122,8 +122,9 @@ impl<'a> Planner<'a> {
         self.plan
     }
 
-    /// Splits the machines into the running machines that are kept and the machines that must be erased. Each machine
-    /// to erase comes with the step that erases it.
+    /// Returns the running machines that are kept, and the machines to erase, each with the step that erases it. The
+    /// remaining machines are recorded as missing or get a note in the plan. For a departed machine that must be
+    /// replaced, this method may also plan the removal.
     fn classify(&mut self) -> (Vec<Pair<'a>>, Vec<(Pair<'a>, Step)>) {
         let mut kept = Vec::with_capacity(self.pairs.len());
         let mut renewed = Vec::new();

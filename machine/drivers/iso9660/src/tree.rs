@@ -21,7 +21,7 @@ pub(crate) struct Tree<'a> {
 }
 
 impl<'a> Tree<'a> {
-    /// Lays out the directories and then the files, in their given order, starting at sector `first`.
+    /// Lays out the directories starting at sector `first`, followed by the files in their given order.
     pub(crate) fn new(files: &[(&'a str, &[u8])], first: usize) -> Self {
         let above = |path: &'a str| path.match_indices('/').map(move |(at, _)| &path[..at]);
         let directories: BTreeSet<&str> = files.iter().flat_map(|(path, _)| above(path)).collect();

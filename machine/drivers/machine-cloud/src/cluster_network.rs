@@ -29,8 +29,8 @@ pub struct ClusterNetwork {
 }
 
 impl ClusterNetwork {
-    /// Chooses the cluster network of a new machine. The machine gets a network if the driver's flag or `--hostos` is
-    /// given, or if its cluster already has a network.
+    /// Chooses the cluster network of a new machine. A machine in a cluster gets a network if the driver's flag or
+    /// `--hostos` is given, or if the cluster already has a network. Without a cluster, the driver's flag is an error.
     pub fn choose(
         request: &CreateRequest<'_>,
         driver: &str,
