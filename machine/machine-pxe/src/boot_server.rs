@@ -361,8 +361,8 @@ impl BootServer {
         read.map_or_else(Answer::not_found, Answer::binary)
     }
 
-    /// Calls `answer` for the machine that the request names, but only if that machine may boot and the request comes
-    /// from the machine's own address.
+    /// Calls `answer` for the machine that the request names, if that machine may boot. Rejects a request that is known
+    /// to come from another computer, judging by the machine's assigned address or, for a proxy, by the ARP table.
     fn for_machine(
         &self,
         request: &Request,

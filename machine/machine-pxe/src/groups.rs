@@ -221,8 +221,8 @@ impl Groups {
         })
     }
 
-    /// Returns whether there are groups and every group boots its own kernel and config, in which case no machine joins
-    /// a cluster.
+    /// Returns whether there are groups and every group boots its own kernel and config, in which case no machine of
+    /// these groups joins a cluster. Groups whose profile is missing are ignored.
     #[must_use]
     pub fn are_standalone(&self) -> bool {
         let is_standalone =

@@ -22,8 +22,8 @@ pub enum Exit {
 }
 
 impl Exit {
-    /// Returns the exit code as a shell would report it: 128 plus the signal's number after a signal, and 255 for a
-    /// lost connection.
+    /// Returns the exit code as a shell would report it: 128 plus the signal's number after a common signal, 128 after
+    /// any other signal, and 255 for a lost connection.
     #[must_use]
     pub fn code(&self) -> u8 {
         match self {

@@ -49,8 +49,8 @@ pub trait Request {
     /// Receives the old system's uptime. It is called before any check can fail.
     fn note_uptime(&self, uptime: std::time::Duration) -> Result<(), DriverError>;
 
-    /// Asks the user to confirm the data loss that `loss` describes, and fails if the user does not. No confirmation is
-    /// needed if the server is too new to hold any data.
+    /// Fails unless the user confirms the data loss that `loss` describes, at a prompt or with a flag. No confirmation
+    /// is needed if the server is too new to hold any data.
     fn confirm(&self, loss: &str) -> Result<(), DriverError>;
 }
 
@@ -97,8 +97,8 @@ pub fn run(request: &dyn Request, session: &Session<'_>) -> Result<bool, DriverE
     }
 }
 
-/// Returns whether the takeover has stopped the old system. From then on, the server can be accessed only with the
-/// files in the machine's directory.
+/// Returns whether the takeover has stored its record, which it does just before the kexec. From then on the old system
+/// may be gone, so that only the files in the machine's directory give access to the server.
 #[must_use]
 pub fn has_begun(machine: &MachineDir) -> bool {
     Record::path(machine).exists()
@@ -111,7 +111,7 @@ pub fn closing_note(machine: &MachineDir) -> Result<String, DriverError> {
 }
 
 /// Finds out which system the server runs after an interrupted takeover. Returns `None` if the takeover must start from
-/// the beginning, because there is no record, or the old system runs and its disk has not been written.
+/// the beginning, because there is no record, or the old system runs and the installer has not finished the disk.
 fn resume(
     earlier: Option<Record>,
     request: &dyn Request,

@@ -39,7 +39,8 @@ pub struct EngineOptions {
     pub registry_mirror: Vec<String>,
     /// Storage driver, or empty for the engine's choice.
     pub storage_driver: String,
-    /// The URL from which the engine would be installed. It applies only to machines that do not run our image.
+    /// The URL from which docker-machine installs the engine. It is part of the record's format, but rmachine does not
+    /// use it.
     #[serde(rename = "InstallURL")]
     pub install_url: String,
 }

@@ -11,8 +11,8 @@ const WINDOW: Duration = Duration::from_micros(750);
 /// The number of requests in quick succession that start a burst. It is high enough that reading a single file does not
 /// start a burst.
 const THRESHOLD: u32 = 8;
-/// The factor for suspending polling. When the polling thread loses its CPU to another program, polling is suspended
-/// for the lost time multiplied by this factor.
+/// The factor for suspending polling. When the polling thread loses its CPU to another program for longer than
+/// `WINDOW`, polling is suspended for the lost time multiplied by this factor, up to `LONGEST_SUSPENSION`.
 const PENALTY: u32 = 50;
 const LONGEST_SUSPENSION: Duration = Duration::from_secs(1);
 

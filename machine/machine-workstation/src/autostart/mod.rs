@@ -114,7 +114,7 @@ pub fn running(context: &Context) -> Vec<MachineName> {
         .collect()
 }
 
-/// Replaces this process with `rmachine start` for the autostart machines, unless all of them are already running.
+/// Replaces this process with `rmachine start` for the autostart machines that are stopped, if there are any.
 pub fn start(context: &Context) -> Result<ExitCode, Failure> {
     let machines = wanted(context);
     let names: Vec<_> =

@@ -31,7 +31,8 @@ pub(super) struct Front {
 }
 
 impl Front {
-    /// Creates the IPv6 listeners that complement an IPv4 forward, which QEMU keeps serving itself.
+    /// Complements an IPv4 forward, which QEMU keeps serving itself, with a listener on `::1` if the forward is on
+    /// `localhost` or on all addresses.
     pub(super) fn beside(forward: &Forward) -> Self {
         let address = if forward.host_address.is_unspecified() { LOCALHOST } else { forward.host_address };
         let mut front = Self::default();

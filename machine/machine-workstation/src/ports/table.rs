@@ -243,8 +243,8 @@ impl Table {
         Ok((Way::Hypervisor(ports.open_anywhere(protocol, guest_port)?), note))
     }
 
-    /// Opens a port through ssh. A port published on a loopback address of the machine opens on the same address here.
-    /// A port on any other address opens on `localhost`.
+    /// Opens a port through ssh. A port published on a loopback address of the machine opens on the same address here,
+    /// if the workstation has that address. Any other port opens on `localhost`.
     fn open_tunnel(&self, port: MachinePort, address: IpAddr) -> (Way, Front, String) {
         if port.protocol == Protocol::Udp {
             let note =

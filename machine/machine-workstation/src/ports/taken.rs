@@ -28,7 +28,7 @@ pub(crate) fn conflict(
     conflicts(bindings, is_on_lan, is_own).first().map(message)
 }
 
-/// Returns all ports that are in use by something other than the machine.
+/// Returns the ports among `bindings` that are in use by something other than the machine.
 pub(super) fn conflicts(
     bindings: &Bindings,
     is_on_lan: bool,

@@ -33,8 +33,8 @@ pub(super) fn search_domains() -> Vec<String> {
     hostos_names::search_domains().into_iter().filter(|domain| is_name(domain)).collect()
 }
 
-/// Translates the entries of a hosts file for use on the machine. Also returns the first name that exceeds the size
-/// limit, if any.
+/// Translates the entries of a hosts file for use on the machine. If they do not all fit in `BUDGET`, also returns the
+/// name at which the list was cut off.
 fn translate(text: &str, own: &str) -> (BTreeMap<String, Vec<IpAddr>>, Option<String>) {
     let is_blocked = |(_, address): &(String, IpAddr)| address.is_unspecified();
     let cost = |(name, _): &(String, IpAddr)| name.len() + OVERHEAD;

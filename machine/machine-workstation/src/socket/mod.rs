@@ -158,8 +158,8 @@ pub fn ensure(context: &Context, machine: &Machine) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Restarts the socket server for a machine that has just started. The running server is not reused, because it may be
-/// an older version of rmachine and its connections to the engine are dead.
+/// Restarts the socket server for a machine that has just started, because the running server may be an older version
+/// of rmachine and its connections to the engine are dead. A server that has itself started the machine is kept.
 pub fn restart(context: &Context, machine: &Machine) -> Result<(), Failure> {
     if variable(first_start::VARIABLE).is_none() {
         retire(&machine.place.dir);
