@@ -16,8 +16,8 @@ use crate::keyring::{Keyring, Secrets};
 const JOIN: &str = "/_coreos.com/fleet/join/";
 const MEMBERS: &str = "/_coreos.com/fleet/join/member/";
 pub(crate) const INVITATIONS: &str = "/_coreos.com/fleet/join/invitation/";
-/// The key prefix that marks a machine as only a worker. A restore deletes these marks, because the machine may have
-/// been promoted since the backup.
+/// The key prefix that marks a machine as only a worker. A restore keeps the current marks and drops the backup's
+/// marks, because a machine may have been promoted since the backup.
 const ONLY_WORKERS: &str = "/_coreos.com/fleet/join/only-worker/";
 const SETTINGS: &str = "/_coreos.com/fleet/setting/";
 const RECORD: &str = "/_rmachine/cluster/record";

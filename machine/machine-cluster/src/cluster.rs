@@ -92,8 +92,8 @@ pub fn all(context: &Context) -> Result<Vec<Cluster>, Failure> {
     names.iter().filter_map(|name| find(context, name).transpose()).collect()
 }
 
-/// Returns the names of the clusters that these machines belong to. A damaged record is ignored here, so that the
-/// command can report it.
+/// Returns the names of the clusters that these machines belong to. If the record of any cluster is damaged, the list
+/// is empty, and reporting the damage is left to the command.
 pub(crate) fn names_around(context: &Context, machines: &[MachineName]) -> Vec<MachineName> {
     let has_one = |cluster: &Cluster| machines.iter().any(|name| cluster.members.contains_key(name));
     all(context).unwrap_or_default().into_iter().filter(has_one).map(|cluster| cluster.name).collect()

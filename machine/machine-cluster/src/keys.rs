@@ -188,8 +188,8 @@ fn request_from(shell: &Shell, id: Uuid) -> Result<String, Failure> {
     Ok(request)
 }
 
-/// Returns the certificate and key for a boot config. The pair in `dir` is reused if it has this role and these names;
-/// otherwise a new pair is issued.
+/// Returns the certificate and key for a boot config. The pair in `dir` is reused if it is still valid for these names;
+/// otherwise a new pair is issued. Fails if the pair in `dir` was issued for another role.
 pub(crate) fn member_pair(
     dir: &Path,
     ca: &Pair,

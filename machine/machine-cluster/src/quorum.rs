@@ -39,7 +39,7 @@ impl Observation {
 
     /// Returns the id of the leader, if that member and a majority of the members agree that it leads. Neither report
     /// is enough alone: followers keep naming a dead leader until the next election, and a partitioned leader keeps
-    /// naming itself.
+    /// naming itself. The `unobserved` members are assumed to agree.
     pub fn leader(&self) -> Option<u64> {
         let is_voter = |id| self.members.iter().any(|member| member.id == id && !member.is_learner);
         let votes = |id| self.statuses.values().filter(|it| it.leader == id && is_voter(it.id)).count();
@@ -129,10 +129,10 @@ pub fn no_majority(quorum: &Quorum) -> Failure {
     Failure::new(quorum.to_string()).hint(quorum.advice())
 }
 
-/// Applies `work`, which stops a machine for a while, to each machine. Machines of one cluster are handled one at a
-/// time, so that its store stays available. Asks the user first if stopping one machine would cost the others their
-/// majority. Returns once every member that was serving before is serving again, so that the next command can stop
-/// another member.
+/// Applies `work`, which stops a machine for a while, to each machine. If a cluster's store can spare each single
+/// machine, its machines are handled one at a time. Otherwise they are handled in parallel, and the user is asked
+/// first if that would cost the other members their majority. Returns once every member that was serving before is
+/// serving again, so that the next command can stop another member.
 pub fn in_turns(
     context: &Context,
     names: &[MachineName],

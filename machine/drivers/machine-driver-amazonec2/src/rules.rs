@@ -60,8 +60,8 @@ pub(crate) fn of_cluster(members: &[IpAddr], workstation: Option<IpAddr>) -> Vec
     rules
 }
 
-/// Returns the additional rules of a member that runs Kubernetes. They open every port to the other members, because
-/// load balancers and pods' host ports may use any port of a node.
+/// Returns the additional rules of a member that runs Kubernetes. They open the API server's port to the workstation,
+/// and every TCP and UDP port to the members, because load balancers and pods' host ports may use any port of a node.
 pub(crate) fn of_kubernetes(members: &[IpAddr], workstation: Option<IpAddr>) -> Vec<Rule> {
     let of_member = |it| ["tcp", "udp"].map(|protocol| rule(protocol, 0..=u16::MAX, it, MEMBER));
     let workstation = workstation.filter(|it| it.is_ipv4() && !members.contains(it));

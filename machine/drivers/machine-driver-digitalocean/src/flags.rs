@@ -127,8 +127,8 @@ impl DigitalOcean {
         Some(self.digitalocean_ssh_key_fingerprint.as_ref()?.trim_start_matches("MD5:"))
     }
 
-    /// Reads the private key that matches the account's ssh key. The result is empty if ssh-agent's keys are used
-    /// instead.
+    /// Reads the private key for the account's ssh key that the flags select, or returns `None` if they select no key.
+    /// The bytes are empty if ssh-agent's keys are used instead.
     pub(crate) fn login_key(&self) -> Result<Option<Vec<u8>>, DriverError> {
         let path = match (self.fingerprint(), &self.digitalocean_ssh_key_path) {
             (None, None) => return Ok(None),

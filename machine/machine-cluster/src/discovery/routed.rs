@@ -50,7 +50,8 @@ pub fn admit(
     Ok(Some(PeerAddress::Fixed(listed)))
 }
 
-/// Saves the URL in the cluster's record. If the URL is a token, also registers the members under it.
+/// Saves the URL in the cluster's record, unless the record already has a URL. If `url` is a token, also registers the
+/// members under it.
 pub fn announce(context: &Context, name: &MachineName, url: &str) -> Result<(), Failure> {
     let lock = cluster::lock(context, name)?;
     let mut record = cluster::load(context, name)?;
