@@ -6,8 +6,8 @@
 //!
 //! Merging identical functions saves 3 MB. It is safe because Rust does not guarantee distinct function addresses.
 //!
-//! Only lld can merge and order the functions. With another linker the program works, but is larger and starts more
-//! slowly.
+//! The functions are merged and ordered only if lld is installed. With another linker the program works, but is larger
+//! and starts more slowly.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;

@@ -37,8 +37,8 @@ pub(crate) fn write_aligned(name: &str, content: &[u8], offset: usize) -> Vec<u8
     out
 }
 
-/// Returns the content of the file `name` in the first of the concatenated archives in `archive`, or `None` if that
-/// archive is damaged.
+/// Returns the content of the file `name` in `archive`, or `None` if the search reaches the end or an invalid header
+/// first.
 pub(crate) fn find<'a>(mut archive: &'a [u8], name: &str) -> Option<&'a [u8]> {
     loop {
         let (found, content, rest) = next(archive)?;

@@ -20,7 +20,7 @@ const LIMIT: u64 = 32 << 20;
 /// Reads a config and translates it to Ignition. The path `-` means standard input.
 ///
 /// If `key_of` is given, adds that machine's ssh host key, and the network settings that were kept from its previous
-/// operating system. Clients can then still reach and trust the computer after the installation.
+/// operating system. Clients can then still reach and trust the computer after an installation or a reset.
 pub(crate) fn read(path: &Path, key_of: Option<&Host>) -> Result<Vec<u8>> {
     let text = read_text(path).with_context(|| format!("cannot read {}", path.display()))?;
     let parsed = config_file::parse(text.as_bytes(), path, None)?;

@@ -183,8 +183,8 @@ impl<'a> Updater<'a> {
         self.record.pending.as_ref().map(|pending| pending.release.clone())
     }
 
-    /// Makes `release` the pending update, and writes it to the spare slot unless it is already pending. `fetch` is
-    /// called first to provide the release's files.
+    /// Makes `release` the pending update, and writes it to the spare slot unless it is already pending. `fetch`
+    /// provides the release's files, and is called only if the slot must be written.
     ///
     /// The boot loader is not yet set to try the update, so an unplanned restart cannot apply it outside the
     /// maintenance window or without the lock.

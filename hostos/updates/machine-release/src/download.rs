@@ -264,7 +264,7 @@ mod tests {
 
     const KERNEL: &[u8] = &[7; 300_000];
 
-    /// A test web server that interrupts its first response for the kernel file, and records the requested ranges.
+    /// A test web server that interrupts each response that exceeds a size limit, and records the requested ranges.
     struct Server {
         url: String,
         ranges: Arc<Mutex<Vec<String>>>,

@@ -180,7 +180,8 @@ pub enum Outcome {
     OnTrial,
     /// An update was tried, and the loader returned to the good slot.
     RolledBack,
-    /// The boot loader could not load the good slot, and fell back to the other slot.
+    /// The other slot is running without a trial. Either the boot loader could not load the good slot, or the user
+    /// chose the other slot in the boot menu.
     GoodSlotDamaged,
 }
 

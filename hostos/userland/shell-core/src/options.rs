@@ -195,7 +195,7 @@ impl Options {
         self.bits & (1 << flag as u8) != 0
     }
 
-    /// Turns an option on or off, together with the options that it implies.
+    /// Turns an option on or off, and updates the options that depend on it.
     pub fn set(&mut self, flag: Flag, on: bool) {
         if self.is_on(flag) == on {
             return;

@@ -15,8 +15,8 @@ use crate::sys::{self, fd};
 pub(super) struct Stream {
     pub(super) fd: RawFd,
     pub(super) delimiter: u8,
-    /// Whether more than one byte may be read at a time. This is safe for a file, where the stream can seek back, but
-    /// not for a pipe.
+    /// Whether more than one byte may be read at a time. This is safe for a file, where the stream can seek back. For a
+    /// pipe, it is safe only if the caller consumes all input.
     pub(super) reads_ahead: bool,
     pub(super) deadline: Option<Instant>,
     pub(super) has_timed_out: bool,

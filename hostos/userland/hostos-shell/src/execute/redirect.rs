@@ -17,8 +17,9 @@ use crate::shell::Shell;
 use crate::sys::{self, fd, signal};
 
 impl Shell {
-    /// Applies redirections, and returns a mark with which the caller can undo them. If a redirection fails, reports
-    /// the error, undoes the earlier redirections and returns `None`.
+    /// Applies redirections, and returns a mark with which the caller can undo them. If a redirection fails, undoes the
+    /// earlier redirections. An ordinary error is then reported and gives `None`, while a fatal error or an interrupt
+    /// unwinds.
     pub(super) fn redirect(&mut self, redirects: &[Redirect], turn: Turn) -> Outcome<Option<usize>> {
         let mark = self.descriptors.mark();
         let Err(unwind) = redirects.iter().try_for_each(|redirect| self.apply(redirect)) else {

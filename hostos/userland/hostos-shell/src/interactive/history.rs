@@ -20,7 +20,8 @@ pub(crate) struct History {
     pub(crate) lines: Vec<String>,
     /// The number of recent lines that have not been saved to the history file.
     unsaved: usize,
-    /// The number of lines that the history file had when this shell last read or wrote it.
+    /// The number of lines in the history file that this shell has read or written. Lines that other shells have
+    /// appended since the last read are not counted.
     in_file: usize,
 }
 

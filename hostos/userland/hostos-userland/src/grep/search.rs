@@ -41,7 +41,8 @@ struct Lines {
     reader: BufReader<File>,
     end: u8,
     detects_binary: bool,
-    /// Whether a NUL byte has been read. From then on NUL also ends a line, so that a disk image is not one long line.
+    /// Whether a NUL byte has been read while `detects_binary` is set. From then on NUL also ends a line, so that a
+    /// disk image is not one long line.
     is_binary: bool,
     count: usize,
     offset: usize,

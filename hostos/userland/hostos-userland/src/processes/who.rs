@@ -62,8 +62,9 @@ pub(crate) fn run(args: Vec<OsString>) -> ExitCode {
     })
 }
 
-/// Returns whether a process is a login shell, or a command that sshd runs with a terminal. Processes in containers do
-/// not count. They are recognized by having a second PID, in their own namespace.
+/// Returns whether a process leads a session with a terminal, and either is a login shell or has a pseudo-terminal, as
+/// under `ssh -t`. Processes in containers do not count. They are recognized by having a second PID, in their own
+/// namespace.
 fn is_login(process: &Process) -> bool {
     if process.terminal == 0 || process.pid != process.session {
         return false;

@@ -1,5 +1,5 @@
-//! Splits the input of `xargs` into items. It never reads beyond the end of an item, so each item is available at once
-//! even if the producer is slow.
+//! Splits the input of `xargs` into items. It never waits for input beyond the end of an item, so each item is
+//! available at once even if the producer is slow.
 
 use std::io::{self, BufRead, Read as _};
 

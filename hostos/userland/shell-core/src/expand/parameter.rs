@@ -89,8 +89,9 @@ impl Expander<'_> {
     /// Returns the separator with which to join array keys or variable names, in the two cases where bash does not join
     /// them like array elements. Otherwise returns `None`.
     ///
-    /// First, with an empty `IFS`, the `*` form gives a single field even without quotes. Second, in an assignment, the
-    /// `@` form is joined like the `*` form.
+    /// First, with an empty `IFS`, the `*` form gives a single field even without quotes. Second, where the result is a
+    /// single string, as in an assignment, the `@` form is joined like the `*` form. The second case does not apply to
+    /// unquoted keys or with an empty `IFS`.
     fn glue(&self, operator: &Operator, place: &Place<'_>, mark: Mark) -> Option<Bytes> {
         let is_keys = match operator {
             Operator::Keys => true,
