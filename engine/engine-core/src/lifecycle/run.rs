@@ -12,7 +12,7 @@ use crate::timestamp::Nanos;
 /// The initial delay between restart attempts. The delay doubles after each attempt.
 const FIRST_DELAY: Duration = Duration::from_millis(100);
 const LONGEST_DELAY: Duration = Duration::from_secs(60);
-/// A run longer than this counts as a success, so the restart that follows it uses the initial delay.
+/// A run longer than this counts as a success, so the delays begin again at the initial one.
 const LONG_RUN: Nanos = 10_000_000_000;
 
 /// How a program ended.
@@ -39,6 +39,7 @@ impl Record {
         }
         self.stopped_by_user = false;
         self.restart_count = 0;
+        self.state.doublings = 0;
         self.state.phase = Phase::Preparing { restarting: self.state.is_restarting() };
         Ok(true)
     }
@@ -95,7 +96,11 @@ impl Record {
             vec![Effect::Emit("die", Some(("exitCode", exit.code))), Effect::CleanUp, Effect::Save];
         effects.extend(self.end_run());
         if !stopped && self.policy_restarts() {
-            let delay = restart_delay(self.restart_count, exit.at - self.state.started_at);
+            if exit.at - self.state.started_at > LONG_RUN {
+                self.state.doublings = 0;
+            }
+            let delay = restart_delay(self.state.doublings);
+            self.state.doublings += 1;
             self.restart_count += 1;
             self.state.phase = Phase::Restarting;
             effects.push(Effect::ScheduleRestart { delay, ticket: self.state.exits });
@@ -139,22 +144,6 @@ impl Record {
     }
 }
 
-fn restart_delay(restarts: u32, ran: Nanos) -> Duration {
-    if ran > LONG_RUN {
-        return FIRST_DELAY;
-    }
-    FIRST_DELAY.saturating_mul(2u32.saturating_pow(restarts)).min(LONGEST_DELAY)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn delays_double_up_to_a_minute() {
-        assert_eq!(restart_delay(0, 0), Duration::from_millis(100));
-        assert_eq!(restart_delay(3, 0), Duration::from_millis(800));
-        assert_eq!(restart_delay(40, 0), Duration::from_secs(60));
-        assert_eq!(restart_delay(40, LONG_RUN + 1), Duration::from_millis(100));
-    }
+fn restart_delay(doublings: u32) -> Duration {
+    FIRST_DELAY.saturating_mul(2u32.saturating_pow(doublings)).min(LONGEST_DELAY)
 }

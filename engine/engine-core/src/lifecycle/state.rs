@@ -51,6 +51,8 @@ pub struct State {
     pub(super) stopping: Option<StopReason>,
     /// The last signal requested for this run. A requested SIGKILL is never replaced by a later signal.
     pub(super) signal: Option<i32>,
+    /// How often the delay before the next restart by policy has been doubled. A long run resets it.
+    pub(super) doublings: u32,
     /// How many runs have ended since the engine started.
     pub exits: u64,
     /// The exit code of the last run. It is kept during the next run, for waiters that wake late.

@@ -111,3 +111,24 @@ fn health_changes_after_the_retries_and_not_in_the_start_period() {
     }
     assert_eq!(record.state.health.unwrap().log.len(), 5);
 }
+
+#[test]
+fn restart_delays_double_up_to_a_minute_and_begin_again_after_a_long_run() {
+    let mut record = running("always");
+    let mut delay_after = |seconds: i64| {
+        let exit = Exit { at: record.state.started_at + seconds * 1_000_000_000, ..Exit::default() };
+        let Some(Effect::ScheduleRestart { delay, ticket }) = record.exited(exit, false).pop() else {
+            panic!("the policy did not restart the container");
+        };
+        record.cleaned_up();
+        assert!(record.restart_due(ticket));
+        record.prepared(7, exit.at);
+        record.started();
+        delay.as_millis()
+    };
+    let delays = [1; 40].map(&mut delay_after);
+    assert_eq!(delays[..4], [100, 200, 400, 800]);
+    assert_eq!(delays[39], 60_000);
+    assert_eq!([11, 1, 1].map(&mut delay_after), [100, 200, 400]);
+    assert_eq!(record.restart_count, 43);
+}
