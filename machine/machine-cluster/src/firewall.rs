@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
 
+use engine_node_api::encryption::is_public;
 use machine_control::context::Context;
 use machine_control::failure::Failure;
 use machine_control::joined::provider;
@@ -43,7 +44,7 @@ pub(crate) fn join(context: &Context, machine: &Machine, printer: &Printer) -> R
 /// Overlay traffic may then be unencrypted or dropped. A swarm encrypts its overlays by default only if its first
 /// member has a public address, and it filters unencrypted overlay traffic by source address.
 fn overlay_warning(own: Ipv4Addr, members: &[Ipv4Addr]) -> Option<&'static str> {
-    members.iter().any(|other| other.is_private() != own.is_private()).then_some(
+    members.iter().any(|other| is_public((*other).into()) != is_public(own.into())).then_some(
         "the cluster mixes private and public addresses, so its overlay traffic may be unencrypted or dropped: see the warnings of `docker info` on each member",
     )
 }
@@ -182,5 +183,8 @@ mod tests {
             overlay_warning(private, &[private]).is_none() && overlay_warning(public, &[public]).is_none()
         );
         assert!(overlay_warning(private, &[public, private]).is_some());
+        let on_vpn = Ipv4Addr::new(100, 64, 0, 1);
+        assert!(overlay_warning(on_vpn, &[public]).is_some());
+        assert!(overlay_warning(on_vpn, &[private]).is_none());
     }
 }
