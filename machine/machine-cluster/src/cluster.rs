@@ -80,6 +80,17 @@ pub fn save(context: &Context, cluster: &Cluster) -> Result<(), Failure> {
 
 /// Returns all clusters, by name.
 pub fn all(context: &Context) -> Result<Vec<Cluster>, Failure> {
+    names(context)?.iter().filter_map(|name| find(context, name).transpose()).collect()
+}
+
+/// Returns the clusters whose records can be read, by name, and calls `report` with each failure. One damaged record
+/// therefore does not hide the other clusters.
+pub fn readable(context: &Context, report: impl Fn(&Failure)) -> Vec<Cluster> {
+    let names = names(context).inspect_err(&report).unwrap_or_default();
+    names.iter().filter_map(|name| find(context, name).inspect_err(&report).ok().flatten()).collect()
+}
+
+fn names(context: &Context) -> Result<Vec<MachineName>, Failure> {
     let dir = context.store.root().join("clusters");
     if !machine_store::is_there(&dir)? {
         return Ok(Vec::new());
@@ -89,14 +100,14 @@ pub fn all(context: &Context) -> Result<Vec<Cluster>, Failure> {
     let mut names: Vec<MachineName> =
         entries.flatten().filter_map(|entry| entry.file_name().to_string_lossy().parse().ok()).collect();
     names.sort();
-    names.iter().filter_map(|name| find(context, name).transpose()).collect()
+    Ok(names)
 }
 
-/// Returns the names of the clusters that these machines belong to. If the record of any cluster is damaged, the list
-/// is empty, and reporting the damage is left to the command.
+/// Returns the names of the clusters that these machines belong to. A cluster whose record is damaged is left out,
+/// and reporting the damage is left to the command.
 pub(crate) fn names_around(context: &Context, machines: &[MachineName]) -> Vec<MachineName> {
     let has_one = |cluster: &Cluster| machines.iter().any(|name| cluster.members.contains_key(name));
-    all(context).unwrap_or_default().into_iter().filter(has_one).map(|cluster| cluster.name).collect()
+    readable(context, |_| {}).into_iter().filter(has_one).map(|cluster| cluster.name).collect()
 }
 
 /// Returns the cluster's stored machines, except the workers that joined by themselves. Any holder of a token can add

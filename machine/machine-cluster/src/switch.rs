@@ -90,7 +90,7 @@ pub fn ensure(context: &Context, cluster: Option<&MachineName>) -> Result<(), Fa
 
 /// Stops the switches whose last machine was removed. A switch that is missed exits by itself after [`IDLE`].
 pub fn end_unused(context: &Context) {
-    let clusters = cluster::all(context).unwrap_or_default();
+    let clusters = cluster::readable(context, |_| {});
     for cluster in clusters.iter().map(|it| Some(&it.name)).chain([None]) {
         let dir = dir(context, cluster);
         let is_attached = |name: &MachineName| {

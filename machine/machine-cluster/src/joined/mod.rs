@@ -40,10 +40,7 @@ pub fn refresh_all(context: &Context, limit: Duration) -> Vec<MachineName> {
     if !limit.is_zero() {
         crate::discovery::adopt_formed(context, None);
     }
-    let clusters = cluster::all(context).unwrap_or_else(|failure| {
-        eprintln!("warning: {}", failure.message);
-        Vec::new()
-    });
+    let clusters = cluster::readable(context, |failure| eprintln!("warning: {}", failure.message));
     let update = |name: &MachineName| {
         let start = Instant::now();
         let synced = roster::sync_within(context, name, limit);

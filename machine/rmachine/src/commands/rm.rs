@@ -186,13 +186,11 @@ fn removable(
 
 /// Loads all clusters. With `force`, an unreadable cluster is not an error.
 fn clusters(context: &Context, force: bool) -> Result<Vec<Cluster>, Failure> {
-    cluster::all(context).or_else(|failure| {
-        if !force {
-            return Err(failure);
-        }
-        eprintln!("warning: {}", failure.message);
-        Ok(Vec::new())
-    })
+    if force {
+        Ok(cluster::readable(context, |failure| eprintln!("warning: {}", failure.message)))
+    } else {
+        cluster::all(context)
+    }
 }
 
 fn with_force_hint(failure: Failure, name: &MachineName) -> Failure {

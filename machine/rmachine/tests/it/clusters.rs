@@ -281,6 +281,16 @@ fn what_is_left_of_a_broken_cluster_does_not_keep_its_machines() {
 }
 
 #[test]
+fn a_member_leaves_its_cluster_although_another_cluster_is_damaged() {
+    let demo = Demo::new(&["a", "b", "c"]);
+    demo.here.ok(&["cluster", "create", "other"]);
+    std::fs::write(demo.here.store().join("clusters/other/cluster.json"), "{").expect("written");
+    let removed = demo.here.run(&["rm", "-f", "c"]);
+    assert!(removed.code == 0 && removed.err.contains("cluster.json is damaged"), "{}", removed.err);
+    assert_eq!(demo.voters(), ["a", "b"]);
+}
+
+#[test]
 fn a_member_is_neither_copied_nor_set_back() {
     let demo = Demo::new(&["a", "b", "c"]);
     for words in

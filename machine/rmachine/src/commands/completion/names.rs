@@ -71,7 +71,7 @@ fn machines(context: &Context, position: &Position<'_>, fits: impl Fn(State) -> 
 }
 
 fn clusters(context: &Context) -> Vec<Candidate> {
-    let all = cluster::all(context).unwrap_or_default();
+    let all = cluster::readable(context, |_| {});
     all.into_iter().map(|it| (it.name.to_string(), format!("{} members", it.members.len()))).collect()
 }
 
