@@ -5,8 +5,10 @@ use std::sync::LazyLock;
 use regex::Regex;
 
 /// The patterns of secrets. The text that the first group matches stays, and the rest of the match is replaced.
-const PATTERNS: [&str; 7] = [
+const PATTERNS: [&str; 8] = [
     r#"()-----BEGIN [A-Z ]*PRIVATE KEY-----[^"]*?(?:-----END [A-Z ]*-----|\z)"#,
+    // A key that was cut short ends with the string that contains it.
+    r#"()-----BEGIN [A-Z ]*PRIVATE KEY-----(?:[^"\\]|\\[^"])*"#,
     r"(SWMTKN-|SWMKEY-|RMUSER-|AGE-SECRET-KEY-)[A-Za-z0-9+/_-]+",
     r#"(://)[^\s/"\\]*@"#,
     r#"(://[^\s?"\\]*\?)[^\s"\\]+"#,
@@ -39,6 +41,8 @@ mod tests {
     fn secrets_go_and_json_stays_valid() {
         for text in [
             "-----BEGIN EC PRIVATE KEY-----\nJan 1 a kv[1]: sesame\n-----END EC PRIVATE KEY-----",
+            "-----BEGIN EC PRIVATE KEY-----\nsesame",
+            "error=\"-----BEGIN EC PRIVATE KEY-----\nsesame\" and more",
             "join with SWMTKN-1-abc-sesame",
             "login RMUSER-1-a_sesame",
             "HTTP Proxy: http://me:a@sesame@proxy.test:3128",
