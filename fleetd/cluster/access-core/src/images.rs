@@ -57,7 +57,7 @@ impl Protected {
     pub fn add_unit(&mut self, text: &str) {
         let text = text.replace("\\\n", " ");
         let settings = || text.lines().filter_map(|line| line.trim_start().split_once('='));
-        let calls_docker = |(key, value): &(&str, &str)| key.starts_with("Exec") && value.contains("docker ");
+        let calls_docker = |(key, value): &(&str, &str)| key.starts_with("Exec") && names_docker(value);
         let runs_containers = settings().any(|it| calls_docker(&it));
         for (key, value) in settings() {
             let is_variable = key.trim_end() == "Environment" && (runs_containers || value.contains("IMAGE"));
@@ -96,6 +96,12 @@ impl Protected {
     }
 }
 
+/// Returns whether a command line has a word that ends in `docker`, quoted or not, and something after it.
+fn names_docker(command: &str) -> bool {
+    let ends_word = |it: char| it.is_whitespace() || "\"'".contains(it);
+    command.split("docker").skip(1).any(|rest| rest.starts_with(ends_word))
+}
+
 fn last_part(image: &str) -> &str {
     image.rsplit('/').next().and_then(|name| name.split([':', '@']).next()).unwrap_or_default()
 }
@@ -112,10 +118,12 @@ mod tests {
              ExecStart=/bin/sh -c 'docker run -v /srv:/shop \\\n  ${REGISTRY}/agent:%i'\n",
         );
         protected.add_unit("[Service]\nEnvironment=NAME=shop\nExecStart=/bin/true\n");
+        protected.add_unit("[Service]\nExecStart=/usr/bin/docker\trun tabbed\n");
+        protected.add_unit("[Service]\nExecStart=\"/usr/bin/docker\" run quoted\n");
         protected.add_workload(
             &serde_json::json!({"spec": {"initContainers": [{"image": "host:5000/cni@sha256:ab"}]}}),
         );
-        for image in ["agent", "library/agent:7", "probe", "cni:1", "fedora:41"] {
+        for image in ["agent", "library/agent:7", "probe", "cni:1", "fedora:41", "tabbed", "quoted"] {
             assert!(protected.check(image).is_err(), "{image}");
         }
         assert_eq!(protected.check("agent/shop:1"), Ok(()));
