@@ -201,18 +201,15 @@ const COLUMNS: &[Column] = &[
 fn columns(call: &Call, bsd: Option<&str>) -> Result<Vec<(&'static Column, String)>, String> {
     let mut wanted: Vec<String> = Vec::new();
     for list in &call.format {
-        // A heading goes to the end of its list, commas included.
-        let (list, heading) = match list.split_once('=') {
-            Some((list, heading)) => (list, Some(heading)),
-            None => (list.as_str(), None),
-        };
-        let mut names: Vec<String> = words(list).map(ToOwned::to_owned).collect();
-        if let (Some(heading), Some(last)) = (heading, names.last_mut()) {
-            let heading = heading.split(',').collect::<Vec<_>>();
-            *last = format!("{last}={}", heading[0]);
-            names.extend(heading[1..].iter().map(|name| name.trim_end_matches('=').to_owned() + "="));
+        for item in list.split(',') {
+            // A heading may contain spaces, so it reaches to the next comma.
+            let (names, heading) = item.split_at(item.find('=').unwrap_or(item.len()));
+            let mut names: Vec<String> = words(names).map(ToOwned::to_owned).collect();
+            if let Some(last) = names.last_mut() {
+                last.push_str(heading);
+            }
+            wanted.extend(names);
         }
-        wanted.extend(names);
     }
     if wanted.is_empty() {
         let default = match bsd {
@@ -363,6 +360,9 @@ mod tests {
             (&["ps", "aux"][..], "USER PID %CPU %MEM VSZ RSS TTY STAT START TIME COMMAND"),
             (&["ps", "-ef"], "UID PID PPID C STIME TTY TIME CMD"),
             (&["ps", "axo", "pid,pmem"], "PID %MEM"),
+            (&["ps", "-o", "pid=PID,comm=CMD"], "PID CMD"),
+            (&["ps", "-o", "pid=Own ID"], "Own ID"),
+            (&["ps", "-o", "pid=,comm"], " COMMAND"),
         ] {
             let (call, bsd) = call(words);
             let columns = columns(&call, bsd.as_deref()).expect("known columns");
