@@ -161,7 +161,7 @@ impl Cluster {
     }
 
     /// Replaces our daemons with etcd, containerd, CNI plugins and kube-proxy, in a cluster of one manager that has
-    /// passed the step `nodes`. Skips the test if one of those programs is missing.
+    /// passed the step `nodes`. Fails the test if one of those programs is missing.
     #[must_use]
     pub fn become_reference(&self) -> bool {
         if !["etcd", "containerd", "runc", "kube-proxy", "nft", "cc"].into_iter().all(test_kit::has) {

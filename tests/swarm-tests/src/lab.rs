@@ -17,7 +17,7 @@ pub struct Lab {
 }
 
 impl Lab {
-    /// Creates an empty lab, or skips the test if a prerequisite is missing.
+    /// Creates an empty lab, or fails the test if a prerequisite is missing.
     #[must_use]
     pub fn new() -> Option<Self> {
         if let Some(reason) = missing() {

@@ -17,7 +17,7 @@ pub struct Etcd {
 }
 
 impl Etcd {
-    /// Starts etcd and waits until it serves. Skips the test if etcd is not installed.
+    /// Starts etcd and waits until it serves. Fails the test if etcd is not installed.
     ///
     /// # Panics
     /// The server is not serving within 30 s.
@@ -39,7 +39,7 @@ impl Etcd {
         etcd
     }
 
-    /// Starts a kvd whose `flags` make it serve clients over TLS. Skips the test if kvd is not built.
+    /// Starts a kvd whose `flags` make it serve clients over TLS. Fails the test if kvd is not built.
     ///
     /// # Panics
     /// The server is not serving within 30 s.

@@ -2,7 +2,7 @@
 
 use std::process::Command;
 
-/// Runs `work` on a thread with private mount and network namespaces, which its child processes inherit. Skips the test
+/// Runs `work` on a thread with private mount and network namespaces, which its child processes inherit. Fails the test
 /// without the necessary privileges.
 pub(crate) fn alone(work: impl FnOnce() + Send + 'static) {
     // Namespaces belong to threads.
