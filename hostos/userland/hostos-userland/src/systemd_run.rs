@@ -11,6 +11,9 @@ use std::process::ExitCode;
 use clap::Parser;
 use units_api::{Client, INVALID_SETTING_PREFIX, Method, SOCKET, TRANSIENT_KEY, UnitState};
 
+/// The first line of every unit file that this program writes. Other units, such as fleet's, are below `/run` too.
+const HEADER: &str = "# Created by systemd-run.\n";
+
 /// Run a command as a service of its own
 #[derive(Debug, Parser)]
 #[command(name = "systemd-run", disable_version_flag = true, args_override_self = true)]
@@ -169,14 +172,18 @@ fn is_down(state: &UnitState) -> bool {
     matches!(state.active.as_str(), "inactive" | "failed") && state.job.is_empty()
 }
 
+fn is_transient(state: &UnitState) -> bool {
+    std::fs::read_to_string(&state.fragment).is_ok_and(|text| text.starts_with(HEADER))
+}
+
 /// Submits a unit to the supervisor. Fails if a unit of this name exists, unless that unit is transient and has
 /// finished. Also fails if the new unit has an invalid setting.
 fn submit(client: &mut Client, unit: &str, text: &str) -> Result<()> {
     let before = state(client, unit)?;
-    if !is_down(&before) || !(before.fragment.is_empty() || before.fragment.contains("/run/")) {
+    if !is_down(&before) || !(before.fragment.is_empty() || is_transient(&before)) {
         return Err(Error::other(format!("Unit {unit} already exists; choose another name with --unit")));
     }
-    client.submit(unit, text).map_err(Error::other)?;
+    client.submit(unit, &format!("{HEADER}{text}")).map_err(Error::other)?;
     for warning in state(client, unit)?.warnings {
         let message = warning.split_once(": ").map_or(warning.as_str(), |(_, message)| message);
         if message.starts_with(INVALID_SETTING_PREFIX) {
@@ -238,7 +245,7 @@ fn run_to_the_end(call: &Call, client: &mut Client, unit: &str, text: &str) -> R
         remove(client, unit);
     } else {
         // From now on `reset-failed` removes it.
-        let _ = client.submit(unit, &format!("{text}[Unit]\n{TRANSIENT_KEY}=inactive\n"));
+        let _ = client.submit(unit, &format!("{HEADER}{text}[Unit]\n{TRANSIENT_KEY}=inactive\n"));
     }
     Ok(match now.result.as_str() {
         "success" => 0,

@@ -29,6 +29,12 @@ const EXAMPLES: &[(&str, &str)] = &[
         "piped\nops\n4\n",
     ),
     ("systemd-run --wait false; echo $?", "code=exited/status=1\n"),
+    ("systemd-run -q --wait -u again false; systemd-run -q --wait -u again true; echo is $?", "is 0\n"),
+    (
+        "printf '[Service]\\nExecStart=/bin/echo kept\\n' | sudo tee /run/systemd/system/mine.service >/dev/null; \
+         sudo systemd-run -u mine true; tail -1 /run/systemd/system/mine.service",
+        "choose another name with --unit\nExecStart=/bin/echo kept\n",
+    ),
     ("echo $FROM_SSHD_CONFIG", "yes\n"),
     // Port 2222, which sshd_config adds.
     ("grep -c ':08AE ' /proc/net/tcp6", "1\n"),
