@@ -149,8 +149,8 @@ impl Writes {
     }
 }
 
-/// Returns the keys that a branch may write. Fails if a key could be put twice, or both put and deleted. One case is
-/// not detected: a nested transaction puts a key, and a later nested transaction deletes it.
+/// Returns the keys that a branch may write. Fails if a key could be put twice, or both put and deleted. As in etcd,
+/// a nested transaction may put a key that a later nested transaction deletes.
 fn writes(ops: &[RequestOp]) -> Result<Writes, ErrorKind> {
     let mut all = Writes::default();
     for op in ops {
