@@ -25,7 +25,6 @@ use super::{Membership, Node};
 use crate::access::{docker, kubernetes};
 use crate::api::peer::PeerRequest;
 
-const UNIT_DIRECTORIES: [&str; 3] = ["/etc/systemd/system", "/run/systemd/system", "/usr/lib/systemd/system"];
 const TASK_LABEL: &str = "com.docker.swarm.task.id";
 const ENGINE_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -86,14 +85,7 @@ impl Node {
     /// Returns the images of this machine's own units, and of its containers that are not swarm tasks. Only
     /// administrators can create such units and containers.
     pub(super) async fn images_of_machine(&self) -> Result<Protected> {
-        let of_units = || {
-            let mut protected = Protected::default();
-            for directory in UNIT_DIRECTORIES {
-                add_units(Path::new(directory), &mut protected);
-            }
-            protected
-        };
-        let mut protected = tokio::task::spawn_blocking(of_units).await?;
+        let mut protected = tokio::task::spawn_blocking(|| images_of_units(Path::new("/"))).await?;
         let engine = Client::local(&self.membership.engine_socket(), ENGINE_TIMEOUT);
         let containers: Vec<Value> = engine.json(&Request::get("/containers/json").with("all", "1")).await?;
         for container in containers.iter().filter(|it| it["Labels"][TASK_LABEL].is_null()) {
@@ -116,6 +108,16 @@ async fn query(membership: Arc<Membership>, url: String) -> Result<Protected> {
     Ok(serde_json::from_slice(&body)?)
 }
 
+/// Returns the images of the units in every directory below `root` from which the supervisor loads units.
+fn images_of_units(root: &Path) -> Protected {
+    let mut protected = Protected::default();
+    for directory in units_core::Options::system().unit_dirs {
+        let relative = directory.strip_prefix("/").unwrap_or(&directory);
+        add_units(&root.join(relative), &mut protected);
+    }
+    protected
+}
+
 /// Adds the images of the unit files and drop-ins in a directory. A file that root cannot read is skipped, since it
 /// cannot run either.
 fn add_units(directory: &Path, protected: &mut Protected) {
@@ -126,6 +128,24 @@ fn add_units(directory: &Path, protected: &mut Protected) {
                 protected.add_unit(&String::from_utf8_lossy(&fs::read(&path).unwrap_or_default()));
             }
             _ => {}
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_unit_protects_its_image_wherever_it_is_installed() {
+        for prefix in ["etc", "run", "usr/local/lib", "usr/lib", "lib"] {
+            let root = tempfile::tempdir().unwrap();
+            let directory = root.path().join(prefix).join("systemd/system");
+            fs::create_dir_all(&directory).unwrap();
+            fs::write(directory.join("a.service"), "[Service]\nExecStart=docker run agent\n").unwrap();
+            let protected = images_of_units(root.path());
+            assert!(protected.check("agent").is_err(), "{prefix}");
+            assert_eq!(protected.check("shop"), Ok(()));
         }
     }
 }
