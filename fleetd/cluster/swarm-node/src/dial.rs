@@ -20,8 +20,8 @@ use crate::kvd::Ports;
 const SLOTS: u16 = 7;
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 /// The delay after each refused connection, which applies only until a member has been reached for the first time.
-/// Without this delay, every caller would try all slots five times a second at boot, and take CPU time from the local
-/// member that is trying to start.
+/// Without this delay, every caller would try all endpoints five times a second at boot, and take CPU time from the
+/// local member that is trying to start.
 const STARTUP_DELAY: Duration = Duration::from_millis(100);
 
 /// Creates a client whose endpoints track the current values of `own` and `others`.

@@ -29,7 +29,8 @@ pub struct Figures {
     pub running_s: [f64; 4],
     /// The reads and writes per unit by machines and schedulers while the fleet fills, not counting the submission.
     pub requests_per_unit: [f64; 2],
-    /// The CPU seconds used while the fleet fills: first by the store, then by machines, schedulers and the simulation.
+    /// The CPU seconds used to start all units. Index 0 has the store's time, and index 1 has the time of the machines,
+    /// the schedulers and the simulation.
     pub cpu_s: [f64; 2],
     /// The 99th percentile of the time from submitting one more unit until it runs, measured when the fleet is full.
     pub p99_ms: f64,
