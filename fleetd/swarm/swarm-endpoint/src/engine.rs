@@ -133,7 +133,8 @@ impl Engine {
         })
     }
 
-    /// `HOST:PORT` of a listed engine; a node's engine needs no port.
+    /// Returns the engine's address. This is `HOST:PORT` for an engine from a discovery list, and only the host for the
+    /// engine of a swarm node.
     pub(crate) fn address(&self) -> String {
         if self.id.contains(':') { self.id.clone() } else { self.host() }
     }
@@ -179,7 +180,7 @@ impl Engine {
         }
     }
 
-    /// Sends a request and reads its JSON answer. An error status is an error.
+    /// Sends a request and reads its JSON response. Fails if the response has an error status.
     pub(crate) async fn query(&self, request: &Request) -> Result<Value> {
         let exchange =
             async { client::read_json(client::successful(self.send(request).await?).await?).await };

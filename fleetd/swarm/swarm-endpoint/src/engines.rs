@@ -43,7 +43,7 @@ impl Engines {
         self.cluster.settings().map_err(|message| ApiError::new(500, message))
     }
 
-    /// All engines by name, without waiting for anything.
+    /// Returns all known engines, sorted by name. Does not wait for a fresh list of members.
     pub(crate) fn known(&self) -> Vec<Arc<Engine>> {
         let mut engines: Vec<_> =
             lock(&self.monitored).values().map(|(engine, _)| Arc::clone(engine)).collect();

@@ -32,7 +32,7 @@ impl MachineStore {
         self.client.resumed()
     }
 
-    /// Makes the node ready for as long as the lease lives.
+    /// Stores the machine's presence record, which marks the node as ready until `lease` ends.
     pub async fn announce(&self, presence: &Presence, lease: i64) -> Result<()> {
         self.client.put_leased(keys::presence(&self.machine), encode(presence), lease).await.map(drop)
     }

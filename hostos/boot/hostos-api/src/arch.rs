@@ -41,7 +41,8 @@ impl Arch {
         }
     }
 
-    /// Returns whether this is amd64, which stored data omits. Used with `skip_serializing_if`.
+    /// Returns whether this is amd64. It is used with `skip_serializing_if`, because stored data omits this default
+    /// architecture.
     #[must_use]
     pub const fn is_amd64(&self) -> bool {
         matches!(self, Self::Amd64)

@@ -6,7 +6,7 @@ pub const SOCKET: &str = "/run/host-services/ssh-auth.sock";
 /// The name of the socket unit that listens on [`SOCKET`], and of the service that relays to [`UPSTREAM`].
 pub const UNIT: &str = "ssh-agent-relay";
 
-/// The socket unit starts only if this directory exists.
+/// The directory that holds the forwarded agent socket. The relay's socket unit starts only if this directory exists.
 pub const DIRECTORY: &str = "/run/ssh-agent-relay";
 
 /// The socket that the workstation forwards to the agent over ssh.

@@ -86,8 +86,8 @@ impl Settings {
         serde_json::from_slice(message)
     }
 
-    /// Renders an `EnvironmentFile` with the engine's defaults. The variables do not use the standard names, so that
-    /// any setting made on the machine takes precedence.
+    /// Renders an `EnvironmentFile` with the workstation's proxy settings as defaults for the engine. The variables
+    /// have the prefix `ENGINED_DEFAULT_`, so that any proxy setting made on the machine takes precedence.
     #[must_use]
     pub fn engine_environment(&self) -> String {
         let variables = [

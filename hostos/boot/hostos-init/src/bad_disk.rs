@@ -39,7 +39,7 @@ const RESTART_DELAY: Duration = Duration::from_secs(60);
 const PROBATION: Duration = Duration::from_secs(24 * 3600);
 const STOP_LIMIT: Duration = Duration::from_secs(100);
 const SHUTDOWN_LIMIT: Duration = Duration::from_secs(600);
-/// While this file exists, the machine does not restart by itself.
+/// The file that, while it exists, prevents the automatic restart after a disk failure.
 const HOLD: &str = "/run/hostos/no-restart";
 
 /// Watches all filesystems. Never returns.

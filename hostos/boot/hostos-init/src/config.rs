@@ -59,8 +59,8 @@ pub(crate) enum Outcome {
     Applied { source: String, warnings: Vec<Diagnostic> },
 }
 
-/// Finds the config. In order of precedence, that is the config given to a reset, a config provided for this machine,
-/// or the config in the machine's disk image.
+/// Finds the machine's config. In order of precedence, the sources are the config of a takeover from another Linux, the
+/// config given to a reset, a config provided for this machine, and the config in the machine's disk image.
 fn find_source(command_line: &str) -> Result<Option<Layers>, ConfigError> {
     if let Some(found) = crate::takeover::config(command_line)? {
         return Ok(Some(found.into()));
@@ -133,8 +133,8 @@ pub(crate) enum Early {
     Unknown,
 }
 
-/// Applies the config if that needs no network, so that the config's network settings take effect from the start.
-/// Otherwise changes nothing.
+/// Applies the config if nothing has to be fetched, so that the config's network settings take effect from the start.
+/// Otherwise writes only the `.network` files of a config drive, if there are any.
 pub(crate) fn apply_without_network() -> Result<Early, ConfigError> {
     if Path::new(RESULT_FILE).exists() {
         return take_identity().map(Early::Settled);

@@ -10,7 +10,8 @@ use crate::report::Reporter;
 
 const DROP_INS: &str = "/run/systemd/system/sshd.socket.d";
 
-/// Checks and applies these files of /etc. Must run before the first unit starts.
+/// Warns about lines without effect in the supported files of /etc, and makes `sshd.socket` listen on the addresses in
+/// `sshd_config`. Must run before the first unit starts.
 pub(crate) fn apply(reporter: &Reporter) {
     for problem in etc_files::problems(&Disk) {
         reporter.warn(problem.to_string());

@@ -74,7 +74,8 @@ fn serve(path: &Path) -> io::Result<std::convert::Infallible> {
     }
 }
 
-/// Removes the first whole request. Input that is invalid or too long becomes `null`, which is answered with an error.
+/// Removes the first complete request from `pending` and returns it. Input that is invalid or too long is returned as
+/// `null`, which the agent answers with an error.
 fn take_request(pending: &mut Vec<u8>) -> Option<Value> {
     if let Some(delimiter) = pending.iter().rposition(|byte| *byte == DELIMITER) {
         pending.drain(..=delimiter);

@@ -29,8 +29,8 @@ const START_LIMIT: Duration = Duration::from_secs(3);
 /// The pause between logins, which stops a noisy serial line from starting them back to back.
 const PAUSE: Duration = Duration::from_millis(200);
 
-/// The prefixes of interfaces whose addresses are not shown: the engine's interfaces, which lead only to containers,
-/// and the label of a floating address.
+/// The name prefixes of the interfaces whose addresses the consoles do not show. `lo:` starts the label of a floating
+/// address. The other prefixes belong to the engine's interfaces, which lead only to containers.
 const INTERNAL: [&str; 5] = ["docker", "br-", "veth", "kube", "lo:"];
 const MAX_ADDRESSES: usize = 12;
 

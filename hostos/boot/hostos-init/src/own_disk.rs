@@ -25,8 +25,8 @@ pub(crate) fn is_installing() -> bool {
     kernel_argument(&COMMAND_LINE, "rmachine.install").is_some()
 }
 
-/// Returns the updater's and the installer's units, each only if the kernel command line calls for it. Other machines
-/// do not spend time on loading them.
+/// Returns the updater's unit if the machine booted from its own disk, and the installer's unit if this boot is an
+/// unattended installation. A machine that needs neither unit spends no time on loading them.
 pub(crate) fn units() -> impl Iterator<Item = &'static str> {
     let update = boot().is_some().then_some("hostos-update.service");
     update.into_iter().chain(is_installing().then_some("hostos-install.service"))
@@ -70,7 +70,7 @@ pub(crate) fn reset_config() -> Result<Option<Source>, DiskError> {
     Ok(bytes.map(|bytes| Source { bytes, name: "reset.ign on the boot disk".into() }))
 }
 
-/// Makes the boot loader pass these arguments from the next boot on, to this and later releases.
+/// Makes the boot loader pass these kernel arguments, starting with the next boot. They also apply to later releases.
 pub(crate) fn set_kernel_arguments(arguments: &KernelArguments) -> Result<(), DiskError> {
     let split = |line: &str| line.split_whitespace().map(str::to_owned).collect();
     open(paths::BOOT_DISK)?.change_state(|state| {

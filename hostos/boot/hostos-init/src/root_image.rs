@@ -49,9 +49,9 @@ pub(crate) fn move_to_disk() -> io::Result<()> {
     loopdev::change_backing(&device, &File::open(copy)?)
 }
 
-/// Allocates a placeholder file of about the copy's size on a machine whose root is on a drive. Such a machine needs no
-/// copy, but the file can be deleted to free space when the disk is full. Its unwritten blocks take no space on the
-/// workstation.
+/// Allocates a placeholder file instead of the on-disk copy of the root image, and of about the same size. A machine
+/// whose root is on a drive needs no copy, but the placeholder can be deleted to free space when the disk is full. The
+/// placeholder's blocks are never written, so they take no space on the workstation.
 fn reserve_room() -> io::Result<()> {
     let path = Path::new(COPY);
     if path.exists() || !space::is_room_for(RESERVE) {

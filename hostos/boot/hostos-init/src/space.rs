@@ -56,7 +56,8 @@ pub(crate) async fn watch(reporter: &Reporter, on_disk: bool, sleep: &Sleep) {
     }
 }
 
-/// Returns whether the free space is below a twentieth of a small disk, or below 256 MiB of a large disk.
+/// Returns whether a disk counts as full. It does if the free space is below both 256 MiB and a twentieth of the disk's
+/// size.
 fn is_full(free: u64, size: u64) -> bool {
     free < (size / 20).min(256 * MIB)
 }

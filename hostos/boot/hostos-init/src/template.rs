@@ -47,8 +47,8 @@ pub(crate) fn at_boot(reporter: &Reporter) {
     notice_move(reporter);
 }
 
-/// Removes the machine's identity. Continues after an error, and always deletes the pending request, so that a later
-/// boot cannot remove the machine's new identity.
+/// Removes the machine's identity. Continues after an error, and always deletes the pending request. A leftover request
+/// would make a later boot remove the new identity that the machine has by then.
 fn fulfil(request: &str) -> io::Result<BootDisk<Device>> {
     let mut result =
         keep::replace(Path::new(PRESET), "# Units stay enabled or disabled as they were in the template.\n");

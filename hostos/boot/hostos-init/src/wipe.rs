@@ -34,7 +34,8 @@ pub(crate) fn at_boot(mut disk: BootDisk<Device>) -> Result<BootDisk<Device>, Di
 
 /// Shuts the machine down after its state is unmounted. Erases the disk first if that was requested.
 ///
-/// The disk stays open: closing it would make [`crate::disk_links`] read it while the kernel shuts it down.
+/// The disk's device is left open. Closing the device would make [`crate::disk_links`] read the disk during the
+/// kernel's shutdown.
 pub(crate) fn at_shutdown(mode: RebootMode) -> ! {
     let Ok(disk) = own_disk::open(paths::BOOT_DISK) else { system::end(mode) };
     if !matches!(disk.requested_wipe(), Ok(Some(Wipe::Erase))) {

@@ -19,7 +19,7 @@ use crate::modules;
 const BUSES: [&str; 11] =
     ["acpi", "pci", "virtio", "vmbus", "xen", "usb", "hid", "mmc", "scsi", "auxiliary", "platform"];
 
-/// The buses with the devices of a device tree.
+/// The buses on which the kernel lists devices that a device tree describes. The list is empty except on Arm.
 const BOARD_BUSES: &[&str] = if cfg!(target_arch = "aarch64") { &["amba", "mdio_bus"] } else { &[] };
 
 /// The CPU's model and features, which select the drivers of its sensors and of KVM.

@@ -17,5 +17,5 @@ pub mod watchdog;
 /// Where the initramfs keeps the compressed read-only root.
 pub const ROOT_IMAGE: &str = "/root.squashfs";
 
-/// The program of the root that becomes PID 1.
+/// The path, in the root filesystem, of the program that becomes PID 1.
 pub const INIT: &str = "/usr/bin/hostbox";

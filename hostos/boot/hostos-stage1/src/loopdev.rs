@@ -52,7 +52,8 @@ pub fn attach_read_only(file: &Path) -> io::Result<LoopDevice> {
     attach_range(file, 0, 0)
 }
 
-/// Binds `size` bytes from `offset` of a file or disk; a size of 0 means all the rest.
+/// Binds a range of a file or disk to the next free loop device. The range has `size` bytes and starts at `offset`. A
+/// size of 0 extends the range to the end.
 pub(crate) fn attach_range(file: &Path, offset: u64, size: u64) -> io::Result<LoopDevice> {
     let backing = File::open(file)?;
     let control = OpenOptions::new().read(true).write(true).open("/dev/loop-control")?;

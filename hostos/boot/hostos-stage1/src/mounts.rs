@@ -22,7 +22,7 @@ pub fn mount_virtual(kind: &str, at: &str, flags: MsFlags, data: &str) -> Result
     mount_at(Some(Path::new(kind)), Path::new(at), Some(kind), flags, Some(data))
 }
 
-/// Mounts `what` on `at`. Creates the mount point if its filesystem is writable.
+/// Mounts `what` on `at`. A missing mount point is created first, which fails on a read-only filesystem.
 pub fn mount_at(
     what: Option<&Path>,
     at: &Path,

@@ -136,7 +136,8 @@ impl Parameters {
         Self { list: errors.into_iter().map(|error| error.parameter).collect(), problems: Vec::new() }
     }
 
-    /// Expands a pattern to the existing parameters that have no line of their own.
+    /// Returns the existing parameters that match the pattern `path`, except for those that another line names
+    /// explicitly. A path without wildcards is returned unchanged.
     fn expand(&self, sys: &Path, path: &str) -> Vec<String> {
         if !glob::is_pattern(path) {
             return vec![path.to_owned()];

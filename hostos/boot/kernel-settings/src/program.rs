@@ -303,7 +303,7 @@ mod tests {
         (good, text(run.out), text(run.errors))
     }
 
-    /// The expected output is from procps 4.0.2.
+    /// Compares the output of `sysctl` with the recorded output of procps 4.0.2.
     #[test]
     fn it_answers_as_procps_does() {
         let sys = tempfile::tempdir().expect("a temporary directory");

@@ -15,7 +15,8 @@ pub enum Transition {
     Wake,
 }
 
-/// The state between two observations. Times count from its creation, on a monotonic clock.
+/// The sleep state that is carried from one observation of the machine to the next. Times are measured from the
+/// creation of this value, on a monotonic clock.
 #[derive(Debug)]
 pub struct Sleeper {
     delay: Duration,

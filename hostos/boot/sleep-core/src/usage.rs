@@ -8,8 +8,8 @@ const SYN: u8 = 0x02;
 
 /// Returns whether a populated control group keeps the machine awake. `processes` counts the group's own processes.
 ///
-/// Every group keeps the machine awake unless it only waits for requests. That includes containers, build steps, users'
-/// units and a cluster member's daemons.
+/// Every group keeps the machine awake, including those of containers, build steps, users' units and a cluster member's
+/// daemons. The exceptions are the system's services that only wait for requests.
 #[must_use]
 pub fn is_work(group: &str, processes: impl FnOnce() -> usize) -> bool {
     match group {

@@ -19,7 +19,7 @@ pub struct Line {
     pub place: String,
     /// The line's type, one of `fwdDepLcbCxXrRzZ`. Subvolumes are treated as plain directories.
     pub kind: char,
-    /// The modifiers after the type, out of `+!-=`.
+    /// The modifier characters that follow the line's type. Each is one of `+!-=`.
     pub modifiers: String,
     /// The path that the line applies to.
     pub path: String,

@@ -12,7 +12,8 @@ pub const PATH: &str = "/etc/docker/daemon.json";
 /// `daemon.json` that was delivered to [`PATH`] into these settings.
 pub const BASE: &str = "/etc/docker/daemon.base.json";
 
-/// The path of a copy of the delivered settings, which rmachine needs when it rewrites [`PATH`].
+/// The path of a copy of the user's engine settings as they were before the merge. rmachine needs this copy when it
+/// rewrites [`PATH`].
 pub const DELIVERED: &str = "/etc/docker/daemon.ignition.json";
 
 /// The settings that a user cannot override, because they authenticate the engine and its clients.

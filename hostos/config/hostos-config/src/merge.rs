@@ -16,7 +16,7 @@ trait Merge {
     fn merged(&self, child: &Self) -> Self;
 }
 
-/// An entry of a list that is found by its key.
+/// A list entry that is identified by a key.
 trait Keyed: Merge + Clone {
     fn key(&self) -> String;
 }
@@ -220,7 +220,8 @@ fn union(parent: &[String], child: &[String]) -> Vec<String> {
     parent.iter().chain(new).cloned().collect()
 }
 
-/// Merges entries with equal keys at the parent's position, and appends the child's other entries.
+/// Merges two keyed lists. Entries with equal keys are merged, and keep their position in the parent's list. The
+/// child's other entries are appended.
 fn keyed<T: Keyed>(parent: &[T], child: &[T]) -> Vec<T> {
     keyed_without(parent, child, |_| false)
 }

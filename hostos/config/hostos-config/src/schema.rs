@@ -9,7 +9,8 @@ pub(crate) const NEWEST_MINOR: u32 = 6;
 pub(crate) const SPECIAL_BITS: i64 = 0o7000;
 pub(crate) const SPECIAL_BITS_SINCE: u32 = 6;
 
-/// The type, name and first minor version of each newer key. Unlisted keys exist in all versions.
+/// The keys that were added after spec 3.0. Each entry has the enclosing type, the key, and the minor version that
+/// added the key. Unlisted keys exist in all versions.
 const SINCE: &[(&str, &str, u32)] = &[
     ("Ignition", "proxy", 1),
     ("Resource", "httpHeaders", 1),

@@ -42,7 +42,7 @@ pub enum ApplyError {
     /// The config uses a feature that this release does not support. Nothing was written.
     #[error(transparent)]
     Unsupported(Rejected),
-    /// The kernel was started with other arguments; nothing was written.
+    /// The running kernel's arguments do not satisfy the config. Nothing was written.
     #[error(
         "the config wants other kernelArguments than this kernel runs with; start the machine with `{wanted}`"
     )]

@@ -10,7 +10,8 @@ use crate::root::{Access, Kind, OpenedPath, Root};
 /// The file for the config's ssh keys. Keys from other sources have their own files.
 const KEYS: &str = ".ssh/authorized_keys.d/ignition";
 
-/// Creates or moves a home directory, either completely or not at all.
+/// Creates, moves or removes a home directory, or changes the ownership of its files. A home is created or moved either
+/// completely or not at all.
 pub(crate) fn settle(root: &Root, accounts: &Accounts, home: &NewHome) -> io::Result<()> {
     match home {
         NewHome::Make { user } => match accounts.user(user) {
@@ -84,7 +85,8 @@ fn copy_below(from: &OpenedPath, to: &OpenedPath, user: &User) -> io::Result<()>
     Ok(())
 }
 
-/// Recursively gives the files that the old uid and gid own to the new ids.
+/// Recursively changes the ownership of files from the uid and gid in `old` to those in `new`. Other owners and groups
+/// are kept.
 fn hand_over(opened_path: &OpenedPath, old: (u32, u32), new: (u32, u32)) -> io::Result<()> {
     if opened_path.kind()? == Some(Kind::Directory) {
         for name in opened_path.names()? {

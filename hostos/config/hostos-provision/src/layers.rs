@@ -52,8 +52,8 @@ impl Drive {
         self.user_data.as_ref().is_some_and(|data| Format::of(&data.bytes) != Format::CloudConfig)
     }
 
-    /// Returns the drive's layers, with the boot disk's config below the user data. Returns `None` if there are no
-    /// layers.
+    /// Combines the drive's files and the boot disk's config into layers, in which the user data overrides the boot
+    /// disk's config. Returns `None` if there are no layers.
     ///
     /// # Errors
     /// Never fails. Invalid metadata becomes a warning of [`Layers::load`].

@@ -65,7 +65,7 @@ struct Link {
     /// One pair for each `[Route]` section: the section's lines, and its `Metric=` line, which may be empty.
     routes: Vec<(String, String)>,
     dhcp4: bool,
-    /// The lines of `[DHCPv4]` that follow the defaults, and so override them.
+    /// The lines that override the defaults of the `[DHCPv4]` section. They are written after the defaults.
     dhcp4_overrides: String,
     dhcp6: bool,
 }

@@ -64,7 +64,7 @@ impl Output {
         }
     }
 
-    /// The path of the item of a list whose `key` has this value.
+    /// Searches `list` for an item whose field `key` equals `value`, and returns the item's JSON path.
     pub(crate) fn find(&self, list: &str, key: &str, value: &str) -> Option<String> {
         let index = self.get(list)?.as_array()?.iter().position(|item| item[key] == value)?;
         Some(format!("{list}.{index}"))

@@ -12,7 +12,7 @@ pub(crate) const LOST_FOUND: u32 = 11;
 const EXTENTS: u32 = 0x8_0000;
 const EXTRA_SIZE: u16 = 32;
 
-/// Writes the inodes in use into the table of group 0, and fills the rest of their blocks with zeros.
+/// Writes the used inodes into the inode table of group 0, padded with zeros to a whole block.
 pub(crate) fn write_table<D: Device>(
     device: &mut D,
     geometry: &Geometry,

@@ -47,7 +47,7 @@ impl Request {
     ///
     /// # Errors
     /// Fails if the stream or `body` fails, or the response is not HTTP. If the server stops reading but responds, the
-    /// response is returned, because it has the reason.
+    /// response is returned, because it explains why the server stopped.
     pub fn send_chunked<S: Read + Write>(
         self,
         mut stream: S,

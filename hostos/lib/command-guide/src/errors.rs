@@ -4,8 +4,8 @@ use clap::builder::StyledStr;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Command, Error};
 
-/// Adds a suggestion for an unknown command to an error. Also removes flags that the user did not type from the usage
-/// line, where clap lists every flag that the environment sets.
+/// Improves a clap error. If the user typed an unknown command, suggests the right command. Also replaces the usage
+/// line, because clap's version lists every flag that the environment sets, although the user did not type those flags.
 ///
 /// `synonyms` maps commands to other words that people type for them. An entry applies at every level of subcommands
 /// that has the command.

@@ -17,6 +17,8 @@ pub enum ParseError {
     TooLong,
 }
 
+/// Parses a duration in Go's syntax, such as `1m30s`.
+///
 /// # Errors
 /// Fails if the text is not a duration, or the duration is negative or too long.
 ///

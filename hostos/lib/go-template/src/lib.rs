@@ -48,8 +48,8 @@ impl Template {
         self.fill_with(value, missing, &serde_json::Value::Null)
     }
 
-    /// Renders the template with methods: `{{.Name "x"}}` looks up `x` in the map `Name` of `methods`. A missing entry
-    /// gives an empty string.
+    /// Renders the template, and emulates method calls by lookups in `methods`. For example, `{{.Name "x"}}` yields
+    /// `methods["Name"]["x"]`. A missing entry gives an empty string.
     pub fn fill_with(
         &self,
         value: &serde_json::Value,

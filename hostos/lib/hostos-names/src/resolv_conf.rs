@@ -68,8 +68,9 @@ impl ResolvConf {
         }
     }
 
-    /// Returns the names to look up, in order. If `name` has at least `ndots` dots, it is tried before the search
-    /// domains are appended, and otherwise last. A name that ends in a dot gets no search domain.
+    /// Returns the names to look up, in order: `name` with each search domain appended, and `name` itself. The plain
+    /// name comes first if it has at least `ndots` dots, and last otherwise. A name that ends in a dot gets no search
+    /// domain.
     pub(crate) fn candidates(&self, name: &str) -> Vec<String> {
         if let Some(absolute) = name.strip_suffix('.') {
             return vec![absolute.to_owned()];

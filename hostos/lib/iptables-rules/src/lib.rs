@@ -73,11 +73,12 @@ pub enum Step {
     Test { field: Field, mask: Option<Vec<u8>>, low: Vec<u8>, high: Vec<u8>, negated: bool },
     /// Matches at most `rate` packets per `seconds`.
     Limit { rate: u32, seconds: u32, burst: u32 },
-    /// The match `recent`, with the kernel's flags for its command.
+    /// The `recent` match. `flags` encodes its command, such as `--set` or `--update`, in the kernel's format.
     Recent { name: String, flags: u8, seconds: u32, hits: u32, by_destination: bool, negated: bool },
     /// Writes the packet to the kernel's log.
     Log { prefix: String, level: u32 },
-    /// Replies with this code of "destination unreachable", or with a TCP reset.
+    /// Replies with an ICMP "destination unreachable" message that has this code, or with a TCP reset if the code is
+    /// `None`.
     Reject(Option<u8>),
     /// Rewrites the source or the destination.
     Nat { source: bool, address: IpAddr, port: Option<u16> },

@@ -141,7 +141,7 @@ impl Draft<'_> {
         Ok(true)
     }
 
-    /// Parses an option of the `limit` or `recent` match, and applies it to the last step that this match added.
+    /// Parses an option of the `limit` or `recent` match, and applies the option to the rule's last step of that kind.
     fn stateful_option(&mut self) -> Result<bool, String> {
         let option = self.option;
         let ipv6 = self.context.ipv6;

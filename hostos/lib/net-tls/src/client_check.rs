@@ -26,8 +26,8 @@ pub enum AllowedNames {
     Hosts(Vec<String>),
 }
 
-/// A client verifier that wraps another verifier. It also accepts the CAs' own certificates and X.509 version 1, and
-/// requires an allowed name.
+/// A client verifier that wraps another verifier. In addition to what that verifier accepts, it accepts the CAs' own
+/// certificates and certificates of X.509 version 1. It also requires the client to have an allowed name.
 #[derive(Debug)]
 pub struct ClientCheck {
     by_ca: Arc<dyn ClientCertVerifier>,

@@ -111,8 +111,8 @@ impl Tls {
     }
 }
 
-/// Loads the certificate and key that a client or server presents. X.509 version 1, which `openssl x509 -req` creates
-/// without an extension file, is accepted too, since the peer checks the certificate.
+/// Loads the certificate and key that a client or server presents. Checking the certificate is left to the peer, so
+/// X.509 version 1 is accepted too. `openssl x509 -req` creates that version if it gets no extension file.
 ///
 /// # Errors
 /// Fails if a file cannot be read, or the key is unsupported or does not match the certificate.

@@ -100,8 +100,8 @@ fn utf8(bytes: &[u8]) -> Result<&str, DecodeError> {
     })
 }
 
-/// Decodes UTF-16. If a program appended an ASCII line to the file, that line cannot be mistaken for a setting: it has
-/// no NUL bytes, so it decodes to characters that no setting contains.
+/// Decodes UTF-16. If a program appended an ASCII line to the file, that line cannot be mistaken for a setting. It has
+/// no NUL bytes, so each pair of its bytes decodes to a non-ASCII character that no setting contains.
 fn utf16(bytes: &[u8], encoding: &'static str, unit: fn([u8; 2]) -> u16) -> Result<String, DecodeError> {
     let pairs = bytes.chunks_exact(2);
     let rest = pairs.remainder();

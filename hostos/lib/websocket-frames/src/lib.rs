@@ -20,7 +20,7 @@ pub const NORMAL: [u8; 2] = [0x03, 0xe8];
 const CONTINUATION: u8 = 0;
 /// The GUID that is appended to the client's key to compute the handshake's response.
 const MAGIC: &str = "258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
-/// Longer frames are read in pieces of this size.
+/// The maximum number of a frame's bytes that are read at a time. A longer frame is read in several pieces.
 const PIECE: u64 = 32 * 1024;
 /// The maximum payload of a control frame.
 const LONGEST_CONTROL: u64 = 125;

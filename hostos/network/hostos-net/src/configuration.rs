@@ -19,7 +19,7 @@ const DIRECTORIES: &[&str] = &["/usr/lib/systemd/network", "/run/systemd/network
 pub struct Configuration {
     files: Vec<(NetworkFile, Stacking)>,
     pub(crate) netdevs: Vec<NetDev>,
-    /// Name servers of the kernel command line, which belong to no link.
+    /// The name servers given on the kernel command line. They belong to no particular link.
     pub(crate) dns: Vec<IpAddr>,
     /// The host name of the kernel command line.
     pub(crate) hostname: Option<String>,
@@ -34,8 +34,8 @@ impl Configuration {
         (all, warnings)
     }
 
-    /// Adds `ip=` and `nameserver=` of a kernel command line, and returns warnings. A file for the same card takes
-    /// precedence.
+    /// Adds the settings from the kernel arguments `ip=` and `nameserver=`, and returns warnings. If both `ip=` and a
+    /// `.network` file configure a network card, the file takes precedence.
     pub fn add_command_line(&mut self, line: &str) -> Vec<String> {
         let (CommandLine { files, dns, hostname }, warnings) = CommandLine::parse(line);
         self.files.extend(files.into_iter().map(|file| (file, Stacking::default())));
@@ -102,8 +102,8 @@ impl Configuration {
         self.matching(&Device { link: link.clone(), ..Device::default() }).first().map(|&(file, _)| file)
     }
 
-    /// Returns the file that configures a link. Links that other software creates are left alone, unless a file matches
-    /// them specifically.
+    /// Returns the file that configures a link. A virtual link is not configured by a file that matches every link.
+    /// Loopback and the links of the engine and its containers are left alone.
     pub(crate) fn declared(&self, device: &Device) -> Option<&(NetworkFile, Stacking)> {
         let name = device.link.name.as_str();
         let is_engines = name.starts_with("docker")

@@ -5,7 +5,8 @@
 use std::fs;
 use std::path::Path;
 
-/// The PCI address of the card whose interface has this directory in sysfs, such as `0000:00:03.0`.
+/// Returns a network card's PCI address, such as `0000:00:03.0`. `interface` is the directory of the card's interface
+/// in sysfs.
 pub(crate) fn pci_address(interface: &Path) -> Option<String> {
     let mut device = fs::canonicalize(interface.join("device")).ok()?;
     if device.file_name()?.to_str()?.starts_with("virtio") {
@@ -80,7 +81,8 @@ fn text(path: &Path) -> String {
 mod tests {
     use super::*;
 
-    /// The names of `eth0`, whose device is `device` below the card at `address`.
+    /// Returns the predictable names of `eth0` in a fake sysfs. `address` is the card's PCI address, and `device` is
+    /// the path of the interface's device within the card's directory.
     fn names(address: &str, device: &str, files: &[(&str, &str)]) -> String {
         let sys = tempfile::tempdir().unwrap();
         let card = format!("bus/pci/devices/{address}");

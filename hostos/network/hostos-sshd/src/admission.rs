@@ -6,7 +6,8 @@ use std::sync::{Arc, Weak};
 use etc_files::sshd::Settings;
 
 const DEFAULT_TOTAL: usize = 256;
-/// The default limit per source address. It is less than the total, so that one address cannot lock the others out.
+/// The default limit of unauthenticated clients per source address. It is less than the total limit, so that one
+/// address cannot lock the others out.
 const DEFAULT_PER_SOURCE: usize = 128;
 
 /// A token for a client that has not logged in yet. The client is counted until the token is dropped.
@@ -18,7 +19,8 @@ pub(crate) struct Startups {
 }
 
 impl Startups {
-    /// Admits a client, or returns the keyword whose limit is reached. `chance` is a random number below 100.
+    /// Admits a client, or returns the `sshd_config` keyword whose limit is reached. `chance` is a random number below
+    /// 100, which decides whether `MaxStartups` drops the client before the full limit is reached.
     pub(crate) fn admit(
         &mut self,
         client: IpAddr,

@@ -36,7 +36,7 @@ pub(crate) enum Task {
 }
 
 impl Task {
-    /// Returns the task for a key's option `command`.
+    /// Returns the task that runs a forced command, such as the value of a key's `command` option.
     pub(crate) fn forced(command: &str) -> Self {
         if command == "internal-sftp" { Self::Sftp } else { Self::Command(command.into()) }
     }

@@ -18,7 +18,8 @@ use crate::accounts::Account;
 
 const CONNECT_LIMIT: Duration = Duration::from_secs(20);
 
-/// The maximum number of concurrent forwarded connections, per kind and client.
+/// The maximum number of concurrent forwarded connections. It applies separately to a client's outgoing connections, to
+/// each of its listeners, and to each agent socket.
 pub(crate) const CONNECTIONS: usize = 256;
 
 /// Forwards a channel to `host:port`. This machine resolves the host name.

@@ -20,8 +20,9 @@ const RECHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// fleetd's audit socket. Each datagram has four lines: user, address, action and refusal.
 const AUDIT_SOCKET: &str = "/run/fleet-audit.sock";
 
-/// A line in an authorized keys file that fleetd manages for a user of the cluster. The line ends with `ID
-/// rmachine-user=NAME`. Unlike other lines, removing it also closes the open connections that logged in with its key.
+/// A cluster user's line in an authorized keys file. fleetd manages the line, which ends with `ID rmachine-user=NAME`.
+/// Removing such a line also closes the open connections that logged in with its key, whereas removing an ordinary line
+/// does not.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct UserLine {
     path: PathBuf,

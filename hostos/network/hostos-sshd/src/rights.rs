@@ -123,8 +123,8 @@ impl Rights {
     }
 }
 
-/// Whether one argument of `PermitOpen` or `PermitListen` allows this host and port. A port alone is allowed on any
-/// host.
+/// Whether one argument of `PermitOpen` or `PermitListen` allows this host and port. If an argument of `PermitListen`
+/// names only a port, it allows that port on any host.
 pub(crate) fn permits(text: &str, direction: Direction, host: &str, port: u32) -> bool {
     let Some(mut pattern) = HostPortPattern::read(text) else { return false };
     if matches!(direction, Direction::Remote) && (!text.contains(':') || is_like(&pattern.host, host)) {

@@ -125,7 +125,7 @@ impl Connection {
         Ok(Auth::Accept)
     }
 
-    /// Runs `task` on the channel, which must have been opened and not run yet.
+    /// Runs `task` on a session channel. The channel must be open, and must not have run a task yet.
     fn start(&mut self, id: ChannelId, task: Task, session: &mut Session) -> Result<(), russh::Error> {
         let pending = self.sessions.get_mut(&id);
         let (Some(login), Some(pending)) = (&self.login, pending) else { return session.channel_failure(id) };

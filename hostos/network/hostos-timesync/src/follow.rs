@@ -32,10 +32,11 @@ impl<F: Fn() -> Vec<String>> Servers for F {
     }
 }
 
-/// Queries every server until one answers, and sets the clock by it, all within `limit`.
+/// Queries the servers in turn, and sets the clock from the first answer. `limit` is the timeout for all queries
+/// together.
 ///
 /// # Errors
-/// No server answered in time. The error is that of the last server.
+/// Fails with the last server's error if no server answered in time.
 pub async fn set_once(
     servers: &[String],
     clock: &mut impl Clock,

@@ -37,7 +37,7 @@ impl Call<'_> {
         Ok(engines)
     }
 
-    /// Sends the request to each of `engines` that is up. There may be none.
+    /// Sends the request to each of `engines` that is up. Returns an empty list if no engine is up.
     pub(super) async fn gather(&mut self, mut engines: Vec<Arc<Engine>>) -> Result<Answers<Value>> {
         engines.retain(|engine| engine.is_up());
         if engines.is_empty() { Ok(Vec::new()) } else { query_all(&engines, &self.request).await }

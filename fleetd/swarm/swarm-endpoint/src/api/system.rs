@@ -120,7 +120,8 @@ fn row(name: &str, value: impl ToString) -> [String; 2] {
     [name.to_owned(), value.to_string()]
 }
 
-/// Sends the request to all engines, adds up the numbers of their reports and joins the lists.
+/// Sends the request to all engines that are up, and merges their reports by adding up the numeric fields and
+/// concatenating the lists.
 pub(super) async fn total(mut call: Call<'_>) -> Result {
     let mut total = json!({});
     for (_, report) in change_all(&call.engines.up().await?, &call.request).await? {

@@ -63,7 +63,7 @@ impl Policy {
 
 /// Calls `mount`, after checking the filesystem if that is necessary. Returns whether the disk had errors.
 ///
-/// A disk whose errors remain is still mounted, because nobody could log in without it.
+/// The disk is mounted even if the check could not repair it, because logins need the disk.
 pub(crate) fn mount_checked(
     device: &Path,
     at: &Path,

@@ -184,8 +184,8 @@ impl Files for Recorder {
     }
 }
 
-/// Reads a file, and fails if its metadata no longer matches `expected`. The check is needed because the copy gets its
-/// owner from `expected`.
+/// Reads a file, and fails if its metadata no longer matches `expected`. The in-memory copy takes the file's owner from
+/// `expected`, so the contents must come from that same file.
 fn read(path: &Path, expected: &Metadata) -> io::Result<Vec<u8>> {
     let file = fs::File::options().read(true).custom_flags(libc::O_NOFOLLOW | libc::O_NONBLOCK).open(path)?;
     if version(&file.metadata()?) != version(expected) {

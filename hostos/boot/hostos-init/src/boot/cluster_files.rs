@@ -7,7 +7,7 @@ use std::path::Path;
 
 const DIRECTORY: &str = "/var/lib/fleet/tls";
 
-/// The primary group of the user `core`, whose members the supervisor also treats as administrators.
+/// The primary group of the user `core`. The supervisor also treats this group's members as administrators.
 const GROUP: u32 = 500;
 
 /// Makes the key readable by the group. Files that are renewed later inherit the group from their directory.

@@ -21,7 +21,8 @@ const THRESHOLD: u64 = 32 * MIB;
 /// The growth between two checks above which the cache counts as filling.
 const GROWTH: u64 = 4 * MIB;
 const QUIET_CHECKS: u32 = 2;
-/// Free blocks of this order and above are reported.
+/// The smallest order of the free memory blocks that the balloon reports to the hypervisor. A block of order `n` has
+/// `2^n` pages.
 const REPORTED_ORDER: usize = 9;
 /// The feature bit `VIRTIO_BALLOON_F_REPORTING`.
 const REPORTING_FEATURE: usize = 5;
@@ -65,8 +66,8 @@ impl Sample {
 
 #[derive(Debug, Default)]
 pub(super) struct Watcher {
-    /// The baseline against which growth is measured. It is the memory that the last release could not return, or that
-    /// was read again afterwards. It is lowered whenever a later sample is lower.
+    /// The baseline against which growth is measured. It counts the memory that the last attempt could not return to
+    /// the hypervisor, and the cache that was dropped but then read again. A sample below the baseline lowers it.
     floor: Sample,
     last_cache: u64,
     quiet_checks: u32,

@@ -23,7 +23,7 @@ pub(super) fn has_work() -> bool {
     })
 }
 
-/// A monitor of all activity since its creation.
+/// Detects any use of the machine, from the moment that this value is created.
 pub(super) struct Activity {
     /// A socket that receives a copy of each TCP segment for the machine, from any interface.
     segments: AsyncFd<OwnedFd>,

@@ -47,8 +47,8 @@ pub(super) fn read(files: &dyn Files, path: &str) -> Config {
 }
 
 impl Parser<'_> {
-    /// Parses one file. A `Match` block ends with its file, and applies only within the block that encloses the
-    /// `Include`.
+    /// Parses one file. A `Match` block ends at the end of the file at the latest. If the file was included from within
+    /// a `Match` block, `outer` holds that block's criteria, which also apply to everything in this file.
     fn file(&mut self, path: &str, outer: &Criteria, depth: usize) {
         self.read.push(path.to_owned());
         let text = match self.files.read(path) {

@@ -92,7 +92,7 @@ pub struct Request<'a> {
 pub enum Verdict {
     /// The command may run.
     Allowed {
-        /// Whether the caller may pass any variable.
+        /// Whether the caller may pass arbitrary environment variables to the command.
         set_environment: bool,
     },
     /// A rule allows the command, but only with a password.

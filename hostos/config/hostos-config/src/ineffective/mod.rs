@@ -77,7 +77,8 @@ fn with_children(config: &Config, is_whole: &mut bool, depth: usize) -> Config {
     children.merge.iter().fold(config.clone(), |whole, resource| crate::merge(&whole, &child(resource)))
 }
 
-/// A warning for each file, unit and password that has no effect as a whole.
+/// Returns a warning for each file, unit and password that has no effect at all, as opposed to having single lines
+/// without effect.
 #[must_use]
 pub fn ineffective_entries(config: &Config, name: &str) -> Vec<Diagnostic> {
     entry_warnings(config, name, true)

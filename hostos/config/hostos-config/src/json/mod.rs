@@ -34,7 +34,7 @@ pub(crate) enum Value {
     Object(Vec<Member>),
 }
 
-/// One `key: value` of an object, in the order of first appearance.
+/// One `key: value` pair of an object. An object's members are stored in the order in which their keys first appear.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Member {
     pub(crate) key: String,

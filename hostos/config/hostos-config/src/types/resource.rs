@@ -27,7 +27,7 @@ section! {
 
     /// The expected hash of a resource.
     pub struct Verification {
-        /// The hash of the bytes as they are stored: `sha512-HEX` or, since spec 3.1, `sha256-HEX`.
+        /// The hash of the content after decompression: `sha512-HEX` or, since spec 3.1, `sha256-HEX`.
         pub hash: Option<String>,
     }
 }

@@ -11,9 +11,9 @@ pub(super) struct Fault {
 /// The structure of a valid unit text.
 #[derive(Default)]
 pub(super) struct Outline {
-    /// The sections with at least one option, once for each option.
+    /// The name of each option's section. A section appears once per option, so an empty section is not listed.
     pub(super) sections: Vec<String>,
-    /// The first line before any section that is not a comment.
+    /// The number of the first line with stray text, which is anything other than a comment before the first section.
     pub(super) stray: Option<usize>,
 }
 

@@ -13,7 +13,7 @@ pub(crate) enum NewHome {
         /// The user who gets the home.
         user: String,
     },
-    /// Give the files that the user's old ids own to the new ids.
+    /// Change the ownership of the home's files from the user's old uid and gid to the new ids.
     Own {
         /// The user whose ids changed.
         user: String,

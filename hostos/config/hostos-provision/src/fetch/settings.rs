@@ -60,7 +60,7 @@ impl Settings {
         })
     }
 
-    /// The proxy to reach an address through, if one is to be used.
+    /// Returns the proxy to use for `address`, or `None` for a direct connection.
     pub(super) fn proxy_for(&self, address: &Address) -> Option<Address> {
         if self.no_proxy.iter().any(|exempt| covers(exempt, address)) || is_local(&address.host) {
             return None;

@@ -126,7 +126,7 @@ impl Translator<'_> {
         Ok(())
     }
 
-    /// Expands a key of the object at `path`.
+    /// Expands the Butane shorthand `key` of the object at `path`.
     fn sugar(&mut self, key: &str, node: &Node, path: &str) -> Result<()> {
         match key {
             "inline" | "local" => self.resource(key, node, path),

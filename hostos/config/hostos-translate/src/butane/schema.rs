@@ -1,6 +1,6 @@
 //! The keys of a Butane config, and the versions that have them.
 //!
-//! A version is identified by the minor of the Ignition spec that it translates to.
+//! Each Butane version translates to an Ignition spec `3.N`, and is identified here by that minor number `N`.
 
 use Kind::{Bool, Integer, List, Mode, Object, Resource, Sugar, Text};
 

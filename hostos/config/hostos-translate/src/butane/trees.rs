@@ -1,5 +1,5 @@
 //! Expands `storage.trees`, which turns a local directory into files and links. Explicit entries in the config override
-//! their attributes.
+//! the attributes of these files and links.
 
 use super::Translator;
 use super::schema::{OWNER, TREE};

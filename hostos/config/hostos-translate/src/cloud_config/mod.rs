@@ -117,7 +117,7 @@ pub(crate) fn set_host_name(out: &mut Output, name: &str, at: &Place) {
     }
 }
 
-/// Appends to a file, and returns the path of its entry.
+/// Makes the config append `bytes` to the file at `path`, and returns the JSON path of the file's entry.
 fn append(out: &mut Output, path: &str, bytes: &[u8], at: &Place) -> String {
     let file = out.entry(FILES, "path", path, at);
     let part = out.push(&format!("{file}.append"), json!({}), at);

@@ -145,8 +145,8 @@ pub(crate) fn authorize(out: &mut Output, name: &str, keys: &Node) -> Result<()>
     Ok(())
 }
 
-/// Sets each user's primary group to the group of the same name, if the config creates such a group. Otherwise creating
-/// the user would try to create that group a second time, and fail.
+/// Sets each user's primary group to the group of the same name, if the config creates such a group. Without this
+/// setting, creating the user would try to create that group a second time, and fail.
 fn adopt_own_groups(out: &mut Output, at: &Place) {
     let users = out.get(USERS).and_then(|users| users.as_array()).cloned().unwrap_or_default();
     for (index, name) in users.iter().filter_map(|user| user["name"].as_str()).enumerate() {

@@ -100,7 +100,8 @@ impl Client {
         self.held = Some((grant, lifetime));
     }
 
-    /// Handles a new carrier, which may be on a different network than before.
+    /// Starts requesting an address after the link has gained a carrier. The link may now be on a different network
+    /// than before.
     pub(crate) fn connect(&mut self, mac: &[u8], now: Instant) {
         self.mac = mac.to_vec();
         match self.last {

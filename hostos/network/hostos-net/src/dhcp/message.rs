@@ -71,7 +71,7 @@ impl Request {
         Self { wanted: Some(address), ..Self::new(Kind::Request, mac) }
     }
 
-    /// Renews the lease with `server`.
+    /// Builds the request that renews a lease with `server`.
     #[must_use]
     pub fn renew(mac: &[u8], address: Ipv4Addr, server: Ipv4Addr) -> Self {
         Self { current: address, server: Some(server), ..Self::new(Kind::Request, mac) }
@@ -89,7 +89,7 @@ impl Request {
         }
     }
 
-    /// Sends the host name to the server.
+    /// Sets the host name that the request sends to the server.
     #[must_use]
     pub fn named(mut self, name: Option<&str>) -> Self {
         // Longer ones would not fit an option.
@@ -97,7 +97,7 @@ impl Request {
         self
     }
 
-    /// Suggests an address to the servers.
+    /// Sets the preferred address that the request suggests to the servers.
     pub(super) fn preferring(self, wanted: Option<Ipv4Addr>) -> Self {
         Self { wanted, ..self }
     }
@@ -280,7 +280,7 @@ impl Message {
         words.map(|word| is_name(word).then(|| word.to_owned())).collect::<Option<_>>().unwrap_or_default()
     }
 
-    /// The search list, and then the machine's own domains.
+    /// Returns the domains in the search list option, followed by the domains in the domain name option.
     pub(super) fn search_list(&self) -> Vec<String> {
         let mut list = crate::domains::decode(self.packet.option(DOMAIN_SEARCH).unwrap_or_default());
         list.extend(self.domains());

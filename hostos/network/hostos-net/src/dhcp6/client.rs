@@ -40,7 +40,7 @@ enum Phase {
     Renewing,
     /// The client is requesting an extension of the lease from any server.
     Rebinding,
-    /// Requests name and time servers only.
+    /// The client is requesting only the addresses of name servers and time servers.
     Informing,
     Informed {
         until: Instant,

@@ -117,7 +117,8 @@ impl Match {
     }
 }
 
-/// Whether a pattern matches one of the texts. A leading `!` inverts the list.
+/// Returns whether any pattern matches any of the texts. A `!` before the first pattern inverts the result. An empty
+/// list of patterns always matches.
 fn any(patterns: &[String], texts: &[&str]) -> bool {
     let Some(first) = patterns.first() else { return true };
     let fits = |pattern: &String| texts.iter().any(|text| matches(pattern.trim_start_matches('!'), text));

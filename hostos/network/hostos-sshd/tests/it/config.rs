@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use crate::server::{Server, output};
 
-/// The output of `ssh OPTIONS COMMAND` under this drop-in, if it succeeds.
+/// Writes `config` as a drop-in of `sshd_config`, and runs `ssh OPTIONS COMMAND`. Returns the output, or `None` if
+/// `ssh` fails.
 pub(crate) fn run(server: &Server, config: &str, options: &str, command: &str) -> Option<String> {
     fs::create_dir_all(server.path("sshd_config.d")).expect("a directory");
     let config = config.replace("DIR", &server.path("").display().to_string());

@@ -5,7 +5,7 @@ use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 
 use crate::server::{Server, write_program};
 
-/// A server whose account finds our `scp` first.
+/// Starts a server whose sessions have our `scp` first in their `PATH`.
 fn start() -> Option<Server> {
     let server = Server::start()?;
     fs::create_dir(server.path("bin")).expect("made");

@@ -29,9 +29,9 @@ use crate::lease::Grant;
 use crate::ra::{Advertisement, Contents, Route};
 use crate::{dhcp, dhcp6};
 
-/// How long a boot waits for a cable.
+/// How long a boot waits for a link to get a carrier.
 const CARRIER: Duration = Duration::from_secs(10);
-/// How long a boot waits for a server.
+/// How long a boot waits for a DHCP server to grant a lease.
 pub(super) const LEASE: Duration = Duration::from_secs(30);
 /// How long to wait for a DHCP server before falling back to a stored lease that is still valid.
 const LEASE_KNOWN: Duration = Duration::from_secs(8);
@@ -54,7 +54,7 @@ pub(super) struct Status {
 
 #[derive(Debug)]
 pub(super) enum Input {
-    /// Only time has passed.
+    /// Time has passed, but no event has occurred.
     Tick,
     Status(Status),
     Dhcp(Vec<u8>),
@@ -378,8 +378,8 @@ impl LinkState {
         }
     }
 
-    /// Reports the link's main address, which is its first static address. If there is no static address, or the first
-    /// one is IPv6, the leased address is reported as well.
+    /// Reports the link's main addresses, if they are among `added`. The first static address is a main address. So is
+    /// the leased address, unless the first static address is IPv4.
     fn announce(&self, added: &[IpAddr], actions: &mut Vec<Action>) {
         let first = self.file.addresses.first().map(|address| address.prefix);
         if let Some(prefix) = first.filter(|prefix| added.contains(&prefix.address)) {

@@ -88,8 +88,8 @@ impl Routers {
         self.doubt(now);
     }
 
-    /// Solicits routers again if something that they advertised before the carrier was lost is still unconfirmed, and
-    /// sets the deadline after which it is forgotten.
+    /// Solicits routers again if any settings from before the loss of carrier are still unconfirmed. Also sets the
+    /// deadline after which those settings are forgotten.
     pub(super) fn doubt(&mut self, now: Instant) {
         let Heard { wanted, names, routes } = &self.earlier;
         let is_unconfirmed = *wanted > self.current.wanted || !names.is_empty() || !routes.is_empty();

@@ -9,7 +9,7 @@ type Server<'a> = &'a dyn Fn(&Packet) -> Option<Packet>;
 
 const SILENT: Server<'_> = &|_| None;
 
-/// Grants 10.0.`network`.9, and ignores requests for other addresses.
+/// Returns a mock DHCP server that grants `10.0.N.9`, where `N` is `network`. It ignores requests for other addresses.
 fn server(network: u8, seconds: u32) -> impl Fn(&Packet) -> Option<Packet> {
     move |request| {
         let address = Ipv4Addr::new(10, 0, network, 9);
