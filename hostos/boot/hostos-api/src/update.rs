@@ -74,7 +74,7 @@ pub struct Status {
     pub pending: Option<ReleaseId>,
     /// The machine holds a restart lock, or is waiting for one.
     pub locking: bool,
-    /// The machine's last rollback. It is cleared once a later update is kept.
+    /// The machine's last rollback. It is cleared at the latest when a later update is kept.
     pub rollback: Option<Rejection>,
     /// What the updater is waiting for, or why its last step failed.
     pub note: Option<String>,
