@@ -19,7 +19,8 @@ const TO_THE_SCRIPT: &str =
 
 const DISK_FORMAT: [&str; 2] = ["--format=i386-pc", "--prefix=(,gpt1)/"];
 const CD_FORMAT: [&str; 2] = ["--format=i386-pc-eltorito", "--prefix=/EFI/debian"];
-/// The additional modules for the script of an installation medium, which may continue with a disk's script.
+/// The additional modules that an installation medium's GRUB script needs. That script may go on to run the GRUB script
+/// of a disk.
 const CD_MODULES: [&str; 2] = ["iso9660", "configfile"];
 
 const SECTOR: usize = 512;

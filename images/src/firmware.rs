@@ -11,7 +11,8 @@ use crate::notices::{Notices, Part};
 use crate::package::{PackageError, Unpacked};
 use crate::{Progress, cpio};
 
-/// The packages' microcode directories, each with the file from which the kernel loads it in early boot.
+/// Pairs of a microcode directory in the packages, and the initramfs file from which the kernel loads that microcode in
+/// early boot.
 const MICROCODE: [(&str, &str); 2] = [
     ("amd-ucode", "kernel/x86/microcode/AuthenticAMD.bin"),
     ("intel-ucode", "kernel/x86/microcode/GenuineIntel.bin"),

@@ -50,9 +50,9 @@ pub(crate) struct Kernel {
     pub(crate) trial: Vec<Module>,
     /// The drivers in the initramfs of boot disks, which are loaded for the devices that a machine has.
     pub(crate) disk: Vec<Module>,
-    /// The modules loaded before the network and the config, in load order.
+    /// The modules that are loaded before the network is set up and the config is applied, in load order.
     pub(crate) early: Vec<Module>,
-    /// The modules loaded after the network and the config, in load order.
+    /// The modules that are loaded in the background while the network comes up, in load order.
     pub(crate) late: Vec<Module>,
     /// The modules loaded once the machine is ready, in load order.
     pub(crate) idle: Vec<Module>,
@@ -189,7 +189,8 @@ fn notices(flavor: Flavor, control: &Control, dir: &Path) -> io::Result<Notices>
     Ok(notices)
 }
 
-/// Downloads and unpacks the packages that [`take`] needs with the module lists of this source.
+/// Downloads and unpacks the packages that [`take`] needs. The firmware packages are chosen by the module lists that
+/// are compiled into this crate.
 pub(crate) fn fetch(
     flavor: Flavor,
     arch: Arch,

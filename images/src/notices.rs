@@ -45,7 +45,7 @@ pub struct Notices {
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
 #[non_exhaustive]
 pub struct Component {
-    /// The name that its makers or Debian use.
+    /// The component's name, as its upstream project or Debian spells it.
     pub name: String,
     /// The version, with Debian's revision if it has one.
     pub version: String,
@@ -57,11 +57,11 @@ pub struct Component {
     pub purl: Option<String>,
     /// Any other information that a recipient must have, such as how the component was altered.
     pub note: Option<String>,
-    /// The source packages that its licence requires a distributor to provide.
+    /// The source packages that a distributor must provide under the component's licence.
     pub sources: Vec<Source>,
-    /// The IDs of its licence texts, by the names of the files that they came from.
+    /// The IDs of the component's licence texts, keyed by the name of the file that each text came from.
     texts: BTreeMap<String, String>,
-    /// The files and directories, of the root or the release, that this notice covers.
+    /// The files and directories that this notice covers, either in the root filesystem or in the release.
     #[serde(skip)]
     paths: Vec<String>,
 }

@@ -55,7 +55,8 @@ const DIRS: &[(&str, u32)] = &[
     ("var", 0o755),
 ];
 
-/// The root's symlinks. They merge the directories of programs, and move writable paths below /var.
+/// The root's symlinks. They merge directories such as /bin and /sbin into /usr, and redirect writable paths, mostly to
+/// /var.
 const LINKS: &[(&str, &str)] = &[
     ("bin", "usr/bin"),
     ("sbin", "usr/bin"),

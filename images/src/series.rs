@@ -4,8 +4,9 @@
 //! 0.1.0+6.1.195.1.20261216     the programs 0.1.0 with Debian's kernel 6.1.195-1 of 2026-12-16
 //! ```
 //!
-//! Machines order versions with the crate `semver`, which compares what follows the `+` number by number.
-//! So earlier machines accept such releases, and no protocol needs a field for a kernel's age.
+//! Machines order versions with the crate `semver`, which compares what follows the `+` number by number. A newer
+//! kernel therefore gives a higher version, even to machines that run earlier releases, and no protocol needs a field
+//! for a kernel's age.
 
 use std::str::FromStr;
 

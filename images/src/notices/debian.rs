@@ -59,9 +59,9 @@ impl Control {
         Component { purl: Some(self.purl()), ..Component::new(part, name, self.version(), license) }
     }
 
-    /// Returns the source packages that this package was built from. A signed or cross-compiled package has a source
-    /// package with only signatures or build scripts. Its actual code is in the source package that `upstream` names,
-    /// at the version given in `Built-Using`.
+    /// Returns the source packages that this package was built from. For a signed or cross-compiled package, its own
+    /// source package holds only signatures or build scripts. The actual code is in the source package named
+    /// `upstream`, at the version given in `Built-Using`.
     pub(crate) fn sources(&self, upstream: &str) -> Vec<Source> {
         let parse = |text: &str| {
             let (name, version) = text.split_once('(').unwrap_or((text, self.version()));

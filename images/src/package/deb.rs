@@ -1,4 +1,4 @@
-//! Unpacks a Debian package without dpkg. It is an `ar` archive, with its files in the member `data.tar.*`.
+//! Unpacks a Debian package without dpkg. A package is an `ar` archive, with its files in the member `data.tar.*`.
 
 use std::fs::File;
 use std::io::{self, BufReader, Read};

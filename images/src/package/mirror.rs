@@ -199,7 +199,8 @@ pub(super) fn download_source(source: &Source, cache: &Path, into: &Path) -> Res
     Ok(())
 }
 
-/// The control fields of each version of a package, with the URL of its `Archive`.
+/// Returns the control fields of each version of a package. An extra `Archive` field gives the URL of the archive that
+/// has that version.
 fn versions(name: &str, cache: &Path) -> Result<Vec<String>, PackageError> {
     let read =
         |path: PathBuf| fs::read_to_string(&path).map_err(|source| PackageError::Cache { path, source });

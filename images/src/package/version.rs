@@ -13,7 +13,7 @@ fn parts(version: &str) -> [&str; 3] {
     [epoch, upstream, revision]
 }
 
-/// Compares two parts of versions, in which text and numbers alternate.
+/// Compares the same part of two versions. A part consists of alternating runs of text and digits.
 fn compare_part(mut left: &str, mut right: &str) -> Ordering {
     while !left.is_empty() || !right.is_empty() {
         let texts = take_text(&mut left).cmp(&take_text(&mut right));

@@ -15,7 +15,7 @@ pub struct Restored {
 }
 
 /// The amount by which the revision is raised when a store is restored to an older state, so that clients do not see
-/// the revision go backwards. It exceeds the revisions of a week at 1500 writes per second.
+/// the revision go backwards. The amount is more than the revision grows in a week at 1500 writes per second.
 pub const REVISION_BUMP: i64 = 1_000_000_000;
 /// The largest bump that is accepted.
 pub const MAX_REVISION_BUMP: i64 = 1 << 56;

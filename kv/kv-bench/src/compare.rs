@@ -297,8 +297,8 @@ async fn many_keys(
     Ok(())
 }
 
-/// Sends single puts while one of three members is down. Measures memory use afterwards, and the time that member needs
-/// to catch up.
+/// Sends single puts while one of three members is down. Then measures the memory use, and how long the stopped member
+/// takes to catch up once it is restarted.
 async fn catch_up(
     plan: &Plan,
     program: &str,

@@ -92,7 +92,7 @@ impl Client {
         Ok(Self { inner: Arc::new(inner) })
     }
 
-    /// Returns the time from which the client counts the renewals of its leases.
+    /// Returns the time at which the client was created. Its lease renewals are scheduled relative to this time.
     pub(crate) fn created_at(&self) -> tokio::time::Instant {
         self.inner.created_at
     }

@@ -319,7 +319,8 @@ impl Position {
         Ok(stream)
     }
 
-    /// Ends the watch if this store does not continue the history seen so far.
+    /// Returns an error that ends the watch if the store has been rolled back, so that its history no longer matches
+    /// what the watch has seen.
     async fn verify(&self, channel: Channel, created: ResponseHeader) -> Result<(), Error> {
         let Some(seen) = self.seen else { return Ok(()) };
         let rewound = |how: String| {

@@ -189,7 +189,8 @@ async fn a_lease_is_renewed_elsewhere_when_the_preferred_member_and_the_next_are
     assert!(!lease.is_lost());
 }
 
-/// Starts a relay for one connection that delays everything the store sends.
+/// Starts a relay that forwards one connection to the store, and delays everything that the store sends back. Returns
+/// the relay's address.
 async fn delayed(etcd: &Etcd, delay: Duration) -> String {
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a port");

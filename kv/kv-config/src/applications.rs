@@ -1,6 +1,6 @@
-//! Restricts clients that have an application certificate (`net_tls::Application`). They may use the keys below their
-//! prefix and their own leases, and may list the members. Calls and paths are on an allow-list, so a new call or path
-//! is denied until it is added here.
+//! Restricts clients that have an application certificate (`net_tls::Application`). They may access the keys below
+//! their prefix, use their own leases, and list the members. Calls and paths are on an allow-list, so a new call or
+//! path is denied until it is added here.
 //!
 //! The store does not record who owns a lease. Instead, an application's lease IDs begin with a hash of its prefix.
 //! This needs no new storage format, and the ownership survives a renewal or restore. If the hashes of two applications

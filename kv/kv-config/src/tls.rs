@@ -110,7 +110,8 @@ impl Acceptor {
         self.files.crl.is_some()
     }
 
-    /// Waits until reloaded files would reject this certificate chain, or until an application's certificate expires.
+    /// Waits until a client's certificate chain is no longer trusted. That happens when the reloaded TLS files reject
+    /// the chain, or when the certificate of an application or a cluster user expires.
     pub async fn distrusts(&self, chain: Option<Vec<CertificateDer<'static>>>) {
         let mut anew = self.anew.subscribe();
         let application = chain.as_deref().and_then(|chain| Application::of(chain.first()?));

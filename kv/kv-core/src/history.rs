@@ -23,7 +23,7 @@ pub struct Change {
     /// The put or delete event. Its `prev_kv` is not filled in; use [`View::before`] to get that.
     pub event: Event,
     previous: At,
-    /// The record's stored value, which the event of a deletion does not contain.
+    /// The value that is stored in this write's history record. For a deletion, `event` does not contain this value.
     recorded: Bytes,
 }
 

@@ -1,6 +1,6 @@
 //! The encodings of the keys and values in the ordered map. This module performs no reads or writes.
 //!
-//! The first byte is the table. Numbers are big endian, so that order is numeric order.
+//! The first byte of a key selects the table. Numbers are big endian, so that keys sort in numeric order.
 //!
 //! ```text
 //! 0 name                      one value of the state itself (revision, compacted, applied …)
@@ -203,7 +203,7 @@ impl Obsolete {
     }
 }
 
-/// Encodes the pairs of one write, up to four, into one allocation.
+/// A buffer that encodes the key-value pairs of one write into a single allocation. A write has at most four pairs.
 pub(crate) struct Block {
     buffer: BytesMut,
 }

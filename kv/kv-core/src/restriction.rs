@@ -62,8 +62,8 @@ impl Restriction {
     }
 
     /// Checks that a range overlaps none of the closed prefixes that the store declares. A write to the declarations
-    /// themselves is always denied. Otherwise the rules' exceptions, which are the ranges that a machine's daemons
-    /// write to, are allowed without reading the store.
+    /// themselves is always denied. Any other access within the rules' exceptions is allowed without reading the store.
+    /// Those exceptions are the ranges that a machine's daemons write to.
     ///
     /// `known` caches the closed prefixes for further checks in the same request, such as one check for each key of a
     /// lease.

@@ -14,11 +14,12 @@ use crate::{
     overlay::Merged,
 };
 
-/// The state as it was at [`View::revision`]. Cloning is cheap; holding one for long keeps old pages alive.
+/// The state as it was at [`View::revision`]. Cloning a view is cheap, but holding a view for a long time prevents old
+/// storage pages from being freed.
 #[derive(Clone)]
 pub struct View {
     pub(crate) base: Arc<dyn Backend>,
-    /// Changes being stored by the caller, newer than the base.
+    /// The changes that the caller is writing to storage. They are newer than `base`.
     pub(crate) sealed: Overlay,
     /// The changes since the last seal.
     pub(crate) active: Overlay,
@@ -41,7 +42,7 @@ impl View {
         self.compacted
     }
 
-    /// Returns the bytes that live keys and kept history take, counted against the quota.
+    /// Returns the size in bytes of the live keys and the retained history. This size counts against the quota.
     #[must_use]
     pub fn live_bytes(&self) -> i64 {
         self.live
@@ -127,7 +128,7 @@ impl View {
         self.get(&layout::current(space, key))?.map(|bytes| Generation::decode(&bytes)).transpose()
     }
 
-    /// Returns the record of a write that is known to be kept.
+    /// Returns the record of the write at `at`, which must still be in the history.
     pub(crate) fn record(&self, at: At) -> io::Result<Record> {
         let bytes =
             self.get(&layout::record(at))?.ok_or_else(|| layout::damaged("index: a write is missing"))?;

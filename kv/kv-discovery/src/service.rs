@@ -213,7 +213,8 @@ impl Service {
         }
     }
 
-    /// Waits for the first initial member that registered after `waitIndex`.
+    /// Waits until an initial member has registered at or after the index `waitIndex`, and responds with the first such
+    /// member.
     async fn wait(&self, token: &str, query: &str) -> Answer {
         let after = field(query, "waitIndex").and_then(|index| index.parse().ok()).unwrap_or(self.now() + 1);
         let mut index = self.index.subscribe();

@@ -17,7 +17,7 @@ const LIMIT: Duration = Duration::from_secs(10);
 pub enum Source {
     Nodes(Vec<String>),
     File(PathBuf),
-    /// Base URL of the service, and the token.
+    /// A list at a token service. `service` is the service's base URL, and `id` is the token.
     Token {
         service: String,
         id: String,

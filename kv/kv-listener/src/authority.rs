@@ -31,8 +31,8 @@ enum Position {
 }
 
 impl Position {
-    /// Corrects the next bytes, and returns how many may be passed on. The caller must supply the remaining bytes again
-    /// with the next input.
+    /// Replaces any invalid `:authority` in the connection's next `bytes`, and returns how many of the bytes may be
+    /// passed on. The caller must supply the remaining bytes again with the next input.
     fn advance(&mut self, bytes: &mut [u8]) -> usize {
         let mut next = match *self {
             Self::Frames(left) => left,

@@ -364,8 +364,8 @@ async fn serve_http<H: Handler>(stream: Box<dyn Wire>, handler: H) {
     serve_boxed(stream, connections, max_frame, Box::new(move |request| handler.handle(request))).await;
 }
 
-/// Serves one connection. This function is neither generic nor `async`, because hyper's server would then be compiled
-/// forty times, once for each combination of stream and handler.
+/// Serves one connection. This function is neither generic nor `async`, because hyper's server would otherwise be
+/// compiled forty times, once for each combination of stream and handler.
 #[inline(never)]
 fn serve_boxed(
     stream: Box<dyn Wire>,

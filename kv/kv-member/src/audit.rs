@@ -1,5 +1,5 @@
-//! Reports the changes and denied requests of an rmachine cluster's users to the local fleetd, which keeps the audit
-//! log.
+//! Sends audit reports to the local fleetd, which keeps the audit log. A report is sent when a user of an rmachine
+//! cluster makes a change or has a request denied.
 //!
 //! A report is one datagram with four lines: user, address, action and denial reason. It includes keys but no values.
 //! Calls never wait for a report, and clients that are not cluster users are not reported.

@@ -1,7 +1,7 @@
 //! Authenticates and authorizes clients. A client identifies its user by a token obtained with a password, or by its
-//! certificate. Permissions (`kv_core::Rights`) are checked against the state that answers the request, which for
-//! writes happens when they are applied. Certificate restrictions (`kv_config::CertRules`) are checked first and apply
-//! to every user.
+//! certificate. Permissions (`kv_core::Rights`) are checked against the state that answers the request, so a write is
+//! checked when it is applied. Certificate restrictions (`kv_config::CertRules`) are checked first and apply to every
+//! user.
 
 use std::{
     sync::Arc,
@@ -68,9 +68,9 @@ impl Credentials {
         restrictions.try_for_each(allows).map_err(refused)
     }
 
-    /// Returns the caller's rights under a restriction. The store's closed prefixes are denied only to callers that are
-    /// not applications, since their purpose is to protect applications' keys. An application is already limited to its
-    /// own prefix.
+    /// Returns the caller's rights under a restriction. Unless the caller is an application, it is also denied the
+    /// store's closed prefixes, which exist to protect applications' keys. An application is exempt because it is
+    /// already limited to its own prefix.
     fn rights<'v>(&self, view: &'v View, restriction: &'v Restriction) -> Rights<'v> {
         let rights = view.rights_within(restriction);
         if self.application().is_some() { rights } else { rights.without_closed_prefixes() }

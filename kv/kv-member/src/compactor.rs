@@ -13,8 +13,8 @@ use crate::Core;
 
 /// The fraction of the quota below which the space alarm is cleared.
 const ENOUGH: f64 = 0.9;
-/// How long space must be available before the alarm is cleared, so that an operator who is working on it still sees
-/// the alarm.
+/// How long space must be available before the space alarm is cleared. The delay lets an operator who is working on the
+/// problem still see the alarm.
 const ROOM_FOR: Duration = Duration::from_secs(5);
 
 pub(crate) async fn run(core: Arc<Core>) {

@@ -42,8 +42,8 @@ use response::{events, fragments};
 const PIECE: usize = 1000;
 /// The maximum bytes read from history at a time, unless a single revision is larger.
 const PIECE_BYTES: usize = 8 << 20;
-/// The maximum number of versions that a watch's keys may have for the key index to be used when the watch is far
-/// behind. With more versions, the watch scans history instead.
+/// The threshold that decides how a watch catches up when it is far behind. If the watched keys have at most this many
+/// versions, their changes are looked up in the key index. Otherwise the watch scans history.
 const FEW_VERSIONS: usize = 256;
 /// The maximum number of events that all synced watches together receive from one batch of changes.
 const MAX_EVENTS: usize = 50_000;
@@ -133,7 +133,7 @@ struct Hub {
     /// The next watch ID of each stream. IDs are never reused, because a late response for an old watch could then be
     /// attributed to a new watch.
     next_ids: HashMap<u64, i64>,
-    /// Synced watches.
+    /// The watches that are not behind, indexed by their keys.
     listed: Listed,
     behind: BTreeSet<u64>,
     /// The first revision that the hub has not dispatched yet.

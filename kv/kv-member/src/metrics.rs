@@ -36,7 +36,7 @@ pub struct Metrics {
     pending: AtomicU64,
     done: Timing,
     leaders: AtomicU64,
-    /// The second in which a slow request was last logged.
+    /// The time at which a slow request was last logged, in seconds since 1970.
     warned: AtomicU64,
     /// The counts of failed linearizable reads: those that timed out before a quorum confirmed the leader, and those
     /// that failed at once.

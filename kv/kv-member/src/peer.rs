@@ -410,7 +410,7 @@ impl PeerService {
 }
 
 /// Rejects calls from a removed member. After `--force-new-cluster`, removed members may still form a quorum of the old
-/// cluster, and must not lead this member.
+/// cluster, and this member must not accept one of them as its leader.
 fn refuse_removed(node: &Node, from: u64) -> Result<(), Status> {
     if !node.replicates_to(from) && node.view().was_removed(from).unwrap_or(false) {
         return Err(Status::failed_precondition(REMOVED));

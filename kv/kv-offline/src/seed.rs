@@ -33,7 +33,8 @@ pub fn create(data_dir: &Path) -> io::Result<()> {
     symlink(CURRENT, data_dir.join(EARLIER)).or_else(|_| fs::rename(seed, data_dir.join(EARLIER)))
 }
 
-/// Returns the directory that contains the valid `restored` seed.
+/// Returns the parent of the `restored` seed directory, which is `data_dir` or its `member` directory. Returns `None`
+/// if there is no valid seed.
 #[must_use]
 pub fn parent(data_dir: &Path) -> Option<PathBuf> {
     let seed = [CURRENT, EARLIER].into_iter().find(|seed| counts(data_dir, seed))?;

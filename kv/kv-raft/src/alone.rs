@@ -1,5 +1,5 @@
-//! Recovery from a permanently lost quorum. Two entries appended to a member's log make it the only member and voter,
-//! and it then starts like a restarted leader.
+//! Recovers from a permanently lost quorum by appending two entries to a member's log. The entries make that member the
+//! cluster's only member and voter. The member then starts like a restarted leader.
 
 use std::{collections::BTreeMap, io};
 

@@ -1,8 +1,9 @@
 //! Tracks whether the cluster has a working leader now. openraft remembers the last known leader indefinitely, and a
 //! partitioned leader continues until it learns of a successor.
 //!
-//! An openraft leader never steps down by itself. A leader that cannot reach a quorum therefore stops renewing leases
-//! and rejects calls that require a leader. Our clients' calls require one, so those clients then try another member.
+//! An openraft leader never steps down by itself. To compensate, a leader that cannot reach a quorum stops renewing
+//! leases and rejects calls that require a leader. Our own clients mark their calls as requiring a leader, so they then
+//! try another member.
 
 use std::{
     collections::BTreeSet,

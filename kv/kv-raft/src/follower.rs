@@ -67,7 +67,7 @@ impl Node {
         encode_with_trailer(&answer, &trailer)
     }
 
-    /// Returns whether openraft still has this vote after handling all earlier messages.
+    /// Waits until openraft has handled all earlier messages, and returns whether this member's vote is still `vote`.
     async fn still_follows(&self, vote: Vote) -> bool {
         let (sender, follows) = oneshot::channel();
         let request = self.inner.raft.external_request(move |state| {

@@ -10,9 +10,10 @@
 //! # Which openraft, and issue 2116
 //! openraft is pinned to 0.10.0-alpha.37. Version 0.9.25 awaits each append's sync before it replicates, and lacks
 //! pre-vote, leadership transfer and lease reads. In openraft#2116, the core panics when a purge passes the start of a
-//! queued apply, which takes an automatic purge close to the applied index. Automatic purges are off here. `flush`
-//! purges explicitly, at least [`KEPT_ENTRIES`] before the durable index. On a full disk it purges up to that index,
-//! which no queued apply precedes. A node that stops for any reason ends the process (see [`Node::stopped`]).
+//! queued apply. The panic requires an automatic purge close to the applied index, so automatic purges are off here.
+//! `flush` purges explicitly, and normally keeps [`KEPT_ENTRIES`] entries before the durable index. On a full disk it
+//! purges up to the durable index, which is safe because no queued apply starts before that index. A node that stops
+//! for any reason ends the process (see [`Node::stopped`]).
 
 mod alone;
 mod batch;

@@ -61,7 +61,7 @@ pub struct Options {
     /// The interval between flushes of the state while it changes. A few small changes may wait longer, for
     /// `Tuning::quiet_interval`.
     pub flush_interval: Duration,
-    /// The number of log entries that are kept before the stored index.
+    /// The number of log entries that are kept even though the stored state already includes them.
     pub kept_entries: u64,
     pub purge_step: u64,
     /// The size limit for kept entries. If entries are large, fewer are kept.

@@ -32,7 +32,8 @@ pub(crate) struct OneWay {
 }
 
 impl OneWay {
-    /// Returns what this follower adds to the trailer of its answers.
+    /// Returns the byte that this follower appends to its responses to request leadership, or `None` if it is not
+    /// requesting leadership.
     pub(crate) fn trailer(&self) -> Option<u8> {
         self.is_asking.load(Ordering::Relaxed).then_some(ASKS_FOR_LEAD)
     }

@@ -13,8 +13,9 @@ use crate::{Image, Machine, Node, flush, space::MIN_FREE};
 const PURGE_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long to wait for readers of the state file that block it from being shrunk.
 const READERS_TIMEOUT: Duration = Duration::from_secs(4);
-/// The maximum lag, in entries, up to which the leader keeps the log entries that a follower lacks. Without those
-/// entries the follower would need a snapshot, which takes room on its disk.
+/// The maximum lag of a follower, in entries, that the leader allows for when it purges the log. For a follower within
+/// this lag, the leader keeps the entries that the follower lacks. Otherwise the follower would need a snapshot, which
+/// takes room on its disk.
 const NEARBY: u64 = 1000;
 
 /// Tries to free disk space for a write of `bytes` by storing the state and purging the log. Does nothing if more than

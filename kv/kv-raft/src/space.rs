@@ -29,7 +29,8 @@ use tokio::{
 
 use crate::{Node, Pace, is_quorum, reclaim};
 
-/// The free space that writes must leave. A fraction of the data size is added, because deleting data needs room too.
+/// The minimum disk space that writes must leave free. The actual reserve also includes a fraction of the data size,
+/// because deleting data needs room too.
 pub(crate) const MIN_FREE: u64 = 4 << 20;
 const DATA_SHARE: u64 = 16;
 const MAX_DATA_SHARE: u64 = 256 << 20;

@@ -15,7 +15,8 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::{Node, TypeConfig, types::Vote};
 
-/// How long a leader may be silent or a vote may take, in election timeouts.
+/// The range from which a member draws how long it waits for a silent leader, or for the result of a vote, before it
+/// campaigns. The unit is the election timeout.
 const SILENCE: Range<f64> = 1.05..1.5;
 /// The delay before a member campaigns after it has started or after a failed pre-vote, in election timeouts.
 const RETRY: Range<f64> = 0.3..0.75;

@@ -5,7 +5,7 @@ use std::{
     time::Duration,
 };
 
-/// Upper bounds of the buckets in seconds, those of etcd's disk metrics.
+/// The upper bounds of the histogram buckets, in seconds. etcd's disk metrics use the same bounds.
 pub const BOUNDS: [f64; 14] =
     [0.001, 0.002, 0.004, 0.008, 0.016, 0.032, 0.064, 0.128, 0.256, 0.512, 1.024, 2.048, 4.096, 8.192];
 

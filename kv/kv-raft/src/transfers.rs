@@ -12,7 +12,7 @@ use tokio::time::Instant;
 /// this time openraft is replicating entries to the follower, and itself retains the entries that the follower needs.
 const AFTER_ARRIVAL: Duration = Duration::from_secs(2);
 
-/// The last index of each snapshot, and when it arrived.
+/// The snapshots that are sent to followers. Each has its last log index and, once it has arrived, its arrival time.
 #[derive(Default)]
 pub(crate) struct Transfers {
     snapshots: Mutex<Vec<(u64, Option<Instant>)>>,

@@ -121,7 +121,7 @@ impl fmt::Display for Replies {
     }
 }
 
-/// How to reach a member, as the log's membership knows it.
+/// A member's name and URLs, as recorded in Raft's membership.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Peer {
     pub name: String,

@@ -56,7 +56,7 @@ fn put_unless_changed(pair: &KeyValue, revision: i64) -> Op {
     Op::Txn(TxnRequest { compare: vec![unchanged], success: vec![put], failure: Vec::new() })
 }
 
-/// Returns whether clients have keys in v2's own tree.
+/// Returns whether the native v2 tree holds any keys other than the migration markers.
 pub(crate) fn has_v2_keys(view: &kv_core::View) -> io::Result<bool> {
     Ok(kv_core::v2::descendants(view, "/")?.iter().any(|node| !node.path.starts_with(MARKERS)))
 }

@@ -34,7 +34,7 @@ pub trait Store: Send + Sync + 'static {
     /// Stores changes durably and atomically.
     ///
     /// # Errors
-    /// After `StorageFull`, reads still work, and the same changes must be included in a later store. After any other
+    /// After `StorageFull`, reads still work, and the same changes must be included in a later call. After any other
     /// error, the process must exit.
     fn store(&self, changes: &Overlay) -> io::Result<Arc<dyn Backend>>;
     /// Begins to collect a state that is to replace this one.

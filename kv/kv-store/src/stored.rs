@@ -33,8 +33,9 @@ impl Stored {
         Ok(Self { contents: RwLock::new(contents), database: database.clone() })
     }
 
-    /// Moves pages to the start of the file and truncates it. `self` must be the view of the newest flush, and its
-    /// readers wait meanwhile. Returns false if a scan or a reader of an older flush blocks the compaction.
+    /// Compacts the file by moving pages to its start and truncating it. `self` must be the view of the newest flush.
+    /// Readers of this view wait until the compaction ends. Returns false if the compaction is blocked by a scan, or by
+    /// a reader of an older flush.
     pub(crate) fn compact(&self) -> io::Result<bool> {
         let mut held = self.contents.write().unwrap_or_else(PoisonError::into_inner);
         let mut database = self.database.write().unwrap_or_else(PoisonError::into_inner);

@@ -22,7 +22,7 @@ fn refuse<T>(status: StatusCode, text: String) -> Result<T, AuthError> {
     Err(AuthError { status, message: format!("auth: {text}") })
 }
 
-/// All users of API v2.
+/// The users and roles of the v2 API, and whether its authentication is enabled.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct AuthStore {
     pub(super) enabled: bool,

@@ -183,7 +183,7 @@ fn insert(headers: &mut HeaderMap, name: &'static str, value: &str) {
 /// Why a v2 key request failed.
 struct ApiError {
     rejection: KeyError,
-    /// The newest index. It is not known for a malformed request.
+    /// The store's newest index, or 0 if the index is unknown, as it is for a malformed request.
     index: i64,
 }
 

@@ -80,8 +80,8 @@ impl Reader {
         self.lock().is_short_of_room
     }
 
-    /// Returns the total size of all entries, and the number of the first entry of the longest suffix that fits into
-    /// `max_bytes`.
+    /// Returns the total size of all entries, and the number of the first entry in the log's tail. The tail consists of
+    /// as many of the newest entries as fit into `max_bytes`.
     #[must_use]
     pub fn tail(&self, max_bytes: u64) -> (u64, u64) {
         let index = self.lock();

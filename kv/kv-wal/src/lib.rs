@@ -11,11 +11,14 @@
 //! Unsynced data survives a process crash but not a power loss. Opening therefore rewrites and syncs the last frame
 //! before a caller relies on it. No earlier frame can be unsynced.
 //!
-//! Room is allocated, and zeros are written ahead of the frames: the first write to a preallocated block changes
-//! the file's extents, and a sync then waits for the file system's journal. On ext4, 1500 synced frames of 1.1 KiB
-//! need 1500 commits of the journal without the zeros, 25 with them. Each segment starts with the newest slots; old
-//! segments go as a whole when their entries are purged. [`Disk`] is the files underneath: [`RealDisk`], or
-//! [`sim::SimDisk`], which loses what was not synced, tears writes and fails on demand.
+//! The log preallocates disk space, and also writes zeros ahead of the frames. The zeros are needed because the first
+//! write to a preallocated block changes the file's extents, and a sync then waits for the file system's journal. On
+//! ext4, 1500 synced frames of 1.1 KiB need 1500 journal commits without the zeros, and 25 with them.
+//!
+//! Each segment starts with the newest values of the slots. An old segment is deleted once all its entries are purged.
+//!
+//! The log accesses its files through the [`Disk`] trait. [`RealDisk`] uses the file system, while [`sim::SimDisk`]
+//! loses unsynced data, tears writes and fails on demand.
 
 mod disk;
 mod frame;

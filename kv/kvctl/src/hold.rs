@@ -72,7 +72,8 @@ pub(crate) async fn lock(
     }
 }
 
-/// Campaigns in an election with a proposal, or with `listen` only observes the election's leader.
+/// Campaigns in an election with the proposal given in `args`. If `listen` is set, only observes the election's leader
+/// instead.
 pub(crate) async fn elect(
     session: &Session,
     out: Output,

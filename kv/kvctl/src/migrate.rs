@@ -1,4 +1,4 @@
-//! `migrate`: turns the v2 keys of a stopped member into v3 keys, which it stores at its next start.
+//! `migrate`: turns the v2 keys of a stopped member into v3 keys. The member stores the v3 keys at its next start.
 //!
 //! As in etcdctl, a transformer reads the nodes as JSON and writes `KeyValue` messages, each prefixed by its length as
 //! eight little-endian bytes.

@@ -91,7 +91,8 @@ fn open(file: &Path) -> Result<(File, u64), CliError> {
     Ok((opened, length))
 }
 
-/// Returns whether a file ends with a checksum; `member/snap/db` of an etcd's data directory does not.
+/// Returns whether a snapshot file of this length ends with a checksum. The file `member/snap/db` in etcd's data
+/// directory has no checksum.
 fn has_checksum(length: u64) -> bool {
     length % SECTOR == CHECKSUM
 }

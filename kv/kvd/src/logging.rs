@@ -34,7 +34,8 @@ const PACKAGES: [(&str, &[&str]); 10] = [
     ("wal", &["kv_wal"]),
 ];
 
-/// Maps the `kvd` names in log filters to the tracing targets of the libraries.
+/// Pairs of a `kvd` target that users can name in a log filter, and the tracing target of a library that it also
+/// covers.
 const LIBRARIES: [(&str, &str); 10] = [
     ("kvd", "kv_config"),
     ("kvd", "kv_member"),
@@ -121,7 +122,7 @@ fn by_package(mut filter: Targets, levels: &str) -> (Targets, Vec<String>) {
     (filter, unknown)
 }
 
-/// Extends the levels of `kvd` and `kvd::MODULE` to the [`LIBRARIES`].
+/// Applies the log levels that the filter sets for `kvd` and `kvd::MODULE` to the corresponding [`LIBRARIES`] as well.
 fn with_libraries(filter: Targets) -> Targets {
     let mut levels: Vec<_> = filter.iter().collect();
     // Of two levels for one target the later counts, which must be the more specific.

@@ -6,8 +6,8 @@ use std::time::Instant;
 use apply_core::{Change, Desired, DesiredMachine, Kind, Object, Observed, ObservedMachine, Role, plan};
 
 const ROUNDS: usize = 51;
-/// The number of different machines that each sample plans. It is the same for both cluster sizes, so that both are
-/// interrupted equally often and neither finds more of its input in the CPU's cache.
+/// The total number of machines that one timing sample plans, spread over separate clusters. The total is the same for
+/// both cluster sizes, so that their samples are interrupted equally often and benefit equally from the CPU's cache.
 const MACHINES_PER_SAMPLE: usize = 2000;
 
 fn main() {

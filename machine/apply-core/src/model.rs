@@ -1,6 +1,7 @@
 //! The desired and the observed state of a cluster. A value that the file lacks is not compared.
 //!
-//! Options and contents may hold secrets, so these types have no `Debug`, and steps name only their keys.
+//! Options and contents may hold secrets, so these types do not implement `Debug`, and a plan's steps name the keys of
+//! options but not their values.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -12,7 +12,8 @@ use crate::{Kind, Labels};
 #[non_exhaustive]
 pub enum Step {
     Start(Vec<MachineName>),
-    /// Creates or finishes machines of one entry of the file.
+    /// Creates machines, or completes their interrupted creation. The machines all belong to one entry of the cluster
+    /// file.
     Create {
         names: Vec<MachineName>,
         role: Role,
@@ -47,7 +48,8 @@ pub enum Step {
         name: MachineName,
         keys: Vec<String>,
     },
-    /// Removes a machine. With `keys`, a later step creates the machine again.
+    /// Removes a machine. If `keys` is not empty, the machine is being replaced because these options differ, and a
+    /// later step creates it again.
     Remove {
         name: MachineName,
         keys: Vec<String>,
@@ -62,7 +64,8 @@ pub enum Step {
 #[non_exhaustive]
 pub enum Note {
     NeedsPrune(Step),
-    /// These options of a machine apply only when it is created.
+    /// These options differ, but the machine keeps its current values because the options apply only when a machine is
+    /// created.
     Keeps {
         name: MachineName,
         keys: Vec<String>,
@@ -85,7 +88,7 @@ pub enum Note {
 }
 
 impl Note {
-    /// Returns whether the run has failed to do what was requested.
+    /// Returns whether this note means that the run has failed to do what was requested.
     pub fn is_problem(&self) -> bool {
         match self {
             Self::NeedsPrune(_) | Self::Keeps { .. } | Self::NotCompared { .. } => false,

@@ -1,4 +1,4 @@
-//! Tests against a mirror on loopback that Debian's own tools have packed and signed.
+//! Tests against a mirror that is served on loopback. Its contents are packed and signed with Debian's own tools.
 
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::TcpListener;

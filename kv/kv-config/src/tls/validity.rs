@@ -6,7 +6,8 @@ use std::path::Path;
 use super::{TlsFiles, certificates};
 use crate::Config;
 
-/// Describes the first certificate in use that peers or clients would reject, with a remedy.
+/// Checks the certificates that this member uses. If peers or clients would reject any of them, returns a message with
+/// the first problem and its remedy.
 pub fn certificate_problem(config: &Config) -> Option<String> {
     let clients = [&config.listen_client[..], &config.listen_client_http].concat();
     let sides = [(&config.client_tls, &clients), (&config.peer_tls, &config.listen_peer)];

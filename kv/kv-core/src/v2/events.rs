@@ -1,4 +1,5 @@
-//! Builds the events for v2 watchers, one for each change that was requested.
+//! Builds the events for v2 watchers. Side effects of a request, such as the creation of a parent directory, produce no
+//! events of their own.
 
 use std::io;
 

@@ -5,7 +5,8 @@ use std::collections::HashMap;
 
 use super::{Node, node::NodeJson};
 
-/// Builds the response to a read of `top`. `below` is sorted by path, and nodes without a parent directory are omitted.
+/// Builds the response to a read of the node `top`. `below` holds its descendants, sorted by path. A descendant whose
+/// parent directory is missing is omitted.
 pub(super) fn answer(top: &Node, below: &[Node], recursive: bool, now_ms: i64) -> String {
     let mut children = HashMap::<&str, Vec<&Node>>::new();
     for node in below {

@@ -179,7 +179,7 @@ impl Node {
     }
 }
 
-/// A node as v2's JSON has it, with its fields in etcd's order.
+/// A node in v2's JSON format, with its fields in etcd's order.
 #[derive(Debug, Clone, Default, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct NodeJson {

@@ -107,8 +107,8 @@ impl Members {
         Ok(ids.map(u64::from_be_bytes).collect())
     }
 
-    /// Checks that the remaining voters that the leader can reach form a quorum. Removing an unreachable member never
-    /// harms the quorum.
+    /// Checks that the leader can still reach a quorum of the voters after the member `id` is removed. Removing an
+    /// unreachable member never harms the quorum.
     async fn check_quorum_without(&self, id: u64, voters: &[Member]) -> Result<(), Status> {
         if !self.core().config.strict_reconfig {
             return Ok(());

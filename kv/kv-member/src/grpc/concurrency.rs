@@ -154,7 +154,7 @@ impl Concurrency {
         Ok(QueueEntry { key, lease, rev, enqueued, written, is_new, user })
     }
 
-    /// Waits until the key is the oldest below its name.
+    /// Waits until the client's key is the oldest key under the lock or election `name`.
     async fn wait_turn(&self, name: &Bytes, queue_entry: &QueueEntry) -> Result<Acquired, Status> {
         let QueueEntry { key, lease, rev, enqueued, .. } = queue_entry;
         let is_there = |view: &View| {

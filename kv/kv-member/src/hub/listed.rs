@@ -53,7 +53,7 @@ impl Listed {
     }
 }
 
-/// Returns the prefix that a range stands for, if it is one.
+/// Returns the prefix if the range covers exactly the keys with one prefix, and `None` for any other range.
 fn prefix(keys: &KeyRange) -> Option<&Bytes> {
     match keys {
         KeyRange::Half(start, end) if prefix_end(start) == end => Some(start),

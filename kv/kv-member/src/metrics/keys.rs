@@ -1,5 +1,5 @@
-//! The metric for the number of keys. The store keeps no count, so keys are counted during a scrape, and a slow count
-//! is cached.
+//! The metric for the number of keys. The store keeps no count, so keys are counted during a scrape. If counting is
+//! slow, the result is cached.
 
 use std::{
     sync::{Mutex, PoisonError},

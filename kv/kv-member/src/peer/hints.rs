@@ -1,8 +1,8 @@
 //! Reads additional peer URLs (hints) from a file that another program writes. The file is a JSON object that maps
 //! member IDs to peer URLs.
 //!
-//! Changing the members' table needs a quorum, and there is no quorum once most members have new addresses. A hint is
-//! tried in addition to the table's URLs, and the certificate and IDs are checked in the same way.
+//! Hints are needed when most members have new addresses, because there is then no quorum with which to update the
+//! members' table. A hint is tried in addition to the table's URLs, with the same checks of the certificate and IDs.
 
 use std::{
     collections::HashMap,

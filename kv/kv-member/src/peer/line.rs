@@ -141,7 +141,8 @@ impl Lines {
         }
     }
 
-    /// Opens a line. If the caller gives up first, the line is kept for the next call.
+    /// Opens a line (a framed connection to another member). If the caller stops waiting before the line is open, the
+    /// line is kept for the next call.
     async fn open(&self, url: &str, parties: Parties) -> io::Result<Line> {
         {
             let mut pools = self.lock();

@@ -137,7 +137,8 @@ impl Namespace {
         );
     }
 
-    /// Strips the prefix from a lease's keys. Leases are shared, so a lease may also hold keys of other namespaces.
+    /// Strips the prefix from a lease's keys, and omits the keys that lack the prefix. A lease may hold such keys
+    /// because all namespaces share the same leases.
     fn strip_lease(&self, lease: &mut pb::LeaseTimeToLiveResponse) {
         lease.keys.retain(|key| key.starts_with(&self.prefix));
         lease.keys.iter_mut().for_each(|key| self.strip(key));

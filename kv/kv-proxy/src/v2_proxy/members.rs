@@ -70,7 +70,8 @@ impl Members {
         }
     }
 
-    /// Queries the cluster; returns whether the list is complete.
+    /// Refreshes the member list from the cluster. Returns true if the list was fetched and every member in it has
+    /// started.
     pub(super) async fn refresh(&self) -> bool {
         let peers = self.known().peers.clone();
         let listing = kv_bootstrap::peers::first_listing(&peers, &self.client).await;

@@ -22,7 +22,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 pub(super) struct Schedule {
     /// The time of the last attempt to store.
     stored_at: Instant,
-    /// The current interval between stores.
+    /// The current interval at which the state is stored.
     interval: Duration,
     stored_index: u64,
     purged_index: u64,
@@ -169,7 +169,7 @@ impl Schedule {
     }
 
     /// Returns the index up to which the log should be purged now, and records that purge. `is_needed` reports whether
-    /// a follower that receives a snapshot still needs entries up to an index.
+    /// purging up to a given index would remove entries that a follower needs after its snapshot.
     pub(super) fn next_purge(
         &mut self,
         options: &Options,

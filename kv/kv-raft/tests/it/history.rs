@@ -47,7 +47,8 @@ pub(crate) fn check(records: &[Record], writes: &Writes) -> Result<(), String> {
     in_real_time(records)
 }
 
-/// Checks that no operation saw an earlier revision than one that was seen before the operation began.
+/// Checks real-time order: if one operation ended before another began, the later operation must not have seen a lower
+/// revision.
 fn in_real_time(records: &[Record]) -> Result<(), String> {
     let mut by_end: Vec<&Record> = records.iter().collect();
     by_end.sort_by_key(|record| record.ended);

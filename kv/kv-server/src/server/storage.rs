@@ -15,7 +15,7 @@ const CACHE_BYTES: usize = 24 << 20;
 /// The interval between flushes of the state in a nearly idle cluster. Such a cluster writes about once a second, and a
 /// flush costs more than the write.
 const QUIET_INTERVAL: Duration = Duration::from_secs(5);
-/// The minimum number of retained log entries, which protects the entries being applied from a purge.
+/// The minimum number of retained log entries. This margin keeps purges away from the entries that are being applied.
 const MIN_KEPT_ENTRIES: u64 = 100;
 
 fn positive<T: Default + PartialOrd>(value: Option<T>) -> Option<T> {

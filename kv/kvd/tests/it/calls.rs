@@ -1,6 +1,7 @@
 //! Tests corner cases of every gRPC service with calls that etcdctl does not make.
 //!
-//! A line is `SERVICE/METHOD JSON`; see `calls.txt` for streams. Bytes are written as text, one letter a byte.
+//! A call is a line of the form `SERVICE/METHOD JSON` in the script `calls.txt`, which also explains the syntax for
+//! streams. Bytes fields are written as text, with one character per byte.
 
 use std::{collections::HashMap, time::Duration};
 

@@ -65,12 +65,14 @@ impl Identity {
     }
 }
 
-/// Starts a member with TLS on all ports and the rules. Also returns a worker's and a manager's identity.
+/// Starts a member that uses TLS on all ports and enforces the certificate rules. Also returns a worker's and a
+/// manager's identity.
 fn start(dir: &Path) -> (Member, Layout, Identity, Identity) {
     start_trusting(dir, "")
 }
 
-/// Starts a member with TLS and the rules that also trusts the PEM-encoded CAs in `others`.
+/// Starts a member that uses TLS and enforces the certificate rules. Besides its own CA, the member trusts the
+/// PEM-encoded CAs in `others`.
 fn start_trusting(dir: &Path, others: &str) -> (Member, Layout, Identity, Identity) {
     let authority = Authority::new(dir, "ca");
     let own = std::fs::read_to_string(dir.join("ca.pem")).expect("read");

@@ -15,8 +15,8 @@ use crate::{
     sandbox::block_on,
 };
 
-/// The script that creates the certificates. `other` has the same name as `ca` but another key. `sign` issues version 1
-/// certificates.
+/// The script that creates the certificates. The CA `other` has the same subject as the CA `ca`, but a different key.
+/// The shell function `sign` issues X.509 version 1 certificates.
 const SCRIPT: &str = r"set -e
     new() { n=$1 c=$2; shift 2; openssl req -nodes -newkey ec -pkeyopt ec_paramgen_curve:$c -keyout $n.key $@; }
     sign() { new $1 P-256 -subj /CN=$1 | openssl x509 -req -CA $2.crt -CAkey $2.key -days $3 -out $1.crt; }
@@ -57,7 +57,7 @@ impl Files {
         Member::start(KVD, &layout, &flags.each_ref().map(String::as_str))
     }
 
-    /// Returns a client that does not check that its key is the certificate's.
+    /// Builds a client's TLS settings, without checking that `key` belongs to the certificate `cert`.
     fn client(&self, cert: &str, key: &str, version: &'static rustls::SupportedProtocolVersion) -> Tls {
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let chain =

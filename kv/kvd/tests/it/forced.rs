@@ -82,7 +82,8 @@ fn a_member_that_joins_a_restored_cluster_gets_what_the_snapshot_held() {
     assert_eq!(text(&second.client, &["get", "k", "--consistency=s"]), "k\nv\n");
 }
 
-/// Asserts that the revision rose from 2 to 1002, the key is unchanged, and an earlier watch must list again.
+/// Asserts that the revision rose from 2 to 1002, that the key is unchanged, and that a watch from an earlier revision
+/// is rejected as compacted.
 fn assert_bumped(member: &Member) {
     serves(&member.client);
     let pair = text(&member.client, &["get", "k", "-w", "fields"]);

@@ -1,6 +1,7 @@
 //! Starting and killing members on free loopback ports. Nothing outlives a test.
 //!
-//! Debian 12 has no etcd 3.5. `cargo xtask test --long` puts Debian 13's in PATH as `etcd-3.5` and `etcdctl-3.5`.
+//! Debian 12 has no etcd 3.5. `cargo xtask test --long` puts the etcd programs of Debian 13 in PATH as `etcd-3.5` and
+//! `etcdctl-3.5`.
 
 use std::{
     path::{Path, PathBuf},

@@ -155,7 +155,7 @@ fn keys(pairs: Vec<KeyValue>) -> Value {
     seen.collect::<Map<_, _>>().into()
 }
 
-/// Reads the member's current value of everything that the expectation lists.
+/// Reads the member's current contents, in the same JSON form as the expected contents `wanted`.
 async fn look(url: &str, look: &Value, wanted: &Value) -> Value {
     let client = client(url);
     let (revision, now) = pairs(&client, 0).await;

@@ -1,5 +1,5 @@
-//! Tests members whose disk was replaced. They have lost acknowledged writes, so they must not vote as new members.
-//! They refuse to run, and explain how to replace them.
+//! Tests members whose disk was replaced. Such a member has lost acknowledged writes, so it must not vote as if it were
+//! new. It refuses to run, with a message that explains how to replace the member.
 
 use std::{fs, time::Duration};
 

@@ -1,7 +1,8 @@
 //! Tests the command lines of etcdctl 3.4 and 3.5 as users type them.
 //!
-//! A line is etcdctl's arguments. `<<<` gives it standard input (`\n` separates lines). `|||` lets it run while the
-//! commands after it (separated by `;`) are run, and then interrupts it: watches, locks, elections.
+//! Each script line holds the arguments of an etcdctl command. The text after `<<<` is the command's standard input, in
+//! which `\n` separates lines. Watches, locks and elections use the form `A ||| B; C`, which keeps `A` running while
+//! `B` and `C` run, and then interrupts `A`.
 
 use std::{
     cell::Cell,

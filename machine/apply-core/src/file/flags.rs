@@ -77,7 +77,8 @@ pub(super) fn choices(flag: &Arg) -> Vec<String> {
     values.into_iter().flatten().map(|value| value.get_name().to_owned()).collect()
 }
 
-/// Reads the settings of a mapping, which may also have the keys `others`.
+/// Reads the settings for `flags` from a mapping. The keys in `others` are allowed in the mapping too, but are not
+/// read.
 pub(super) fn read(node: &Node, flags: &[Arg], others: &[&str], host: &dyn Host) -> Result<Vec<Setting>> {
     let known: Vec<&str> = others.iter().copied().chain(flags.iter().map(key)).collect();
     check_keys(node, &known)?;

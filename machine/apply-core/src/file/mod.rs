@@ -41,7 +41,7 @@ pub trait Host {
     fn machine_flags(&self, driver: &str) -> std::result::Result<Vec<Arg>, String>;
     /// Returns the flags `--kubernetes-…`.
     fn kubernetes_flags(&self) -> Vec<Arg>;
-    /// Returns the keys of `backups`, as flags.
+    /// Returns the flag definitions for the keys of the file's `backups` section.
     fn backup_flags(&self) -> Vec<Arg>;
     /// Returns the value of a variable, unless it is unset or empty.
     fn variable(&self, name: &str) -> Option<String>;

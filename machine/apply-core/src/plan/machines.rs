@@ -302,7 +302,8 @@ fn upgrade(wanted: &DesiredMachine, found: &ObservedMachine) -> Option<Step> {
     is_due.then(|| Step::Upgrade { name: found.name.clone(), from: from.clone(), to: to.clone() })
 }
 
-/// Returns the keys of the options that differ and take this kind of change, if there are any.
+/// Returns the keys of the options that differ between `wanted` and `found` and require the given kind of `change`.
+/// Returns `None` if there are no such options.
 fn differing(wanted: &DesiredMachine, found: &ObservedMachine, change: Change) -> Option<Vec<String>> {
     let differs = |(key, value): &(&String, &String)| {
         found.options.get(*key).is_some_and(|(present, its)| *its == change && present != *value)

@@ -44,7 +44,7 @@ impl Timing {
         self.call / 3
     }
 
-    /// How long the import of a disk image may take, and its upload may stall.
+    /// Returns the timeout for importing a disk image, which is also how long the image's upload may stall.
     #[must_use]
     pub fn import(&self) -> Duration {
         self.boot * 6
@@ -62,7 +62,7 @@ impl Default for Timing {
 pub struct Call<'a> {
     /// The cancellation flag, which ends every wait.
     pub cancel: &'a Cancel,
-    /// Receives progress, if that is displayed.
+    /// The receiver of progress reports, or `None` if progress is not displayed.
     pub observer: Option<&'a dyn Observer>,
     /// The operation's timeouts.
     pub timing: Timing,

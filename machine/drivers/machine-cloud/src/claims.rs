@@ -73,8 +73,10 @@ pub(crate) fn file(machine: &Path, id: Uuid) -> PathBuf {
     machine.join(format!("{CLAIM_PREFIX}{id}"))
 }
 
-/// Looks a shared resource up with `find`, and calls `create`, which sends one request, if it is missing. The caller
-/// holds a lock. The provider lists the resource before this returns, so the next lock holder finds it.
+/// Looks up a shared resource with `find`. If the resource is missing, calls `create`, which sends one request.
+///
+/// The caller must hold a lock. This function waits until the provider lists the resource, so that the next holder of
+/// the lock finds it.
 pub fn find_or_create<T>(
     call: &Call<'_>,
     what: &str,

@@ -17,7 +17,7 @@ const FILE: &str = "cleanup.json";
 /// The kinds of resource that drivers create before a server, and that cost nothing.
 const FREE_KINDS: [&str; 4] = ["key-pair", "security-group", "ssh_key", "upload"];
 
-/// Looks a resource up with `find`, and calls `create`, which sends one request, if it is missing.
+/// Looks up a resource with `find`. If the resource is missing, calls `create`, which sends one request.
 pub fn create_once<T>(
     call: &Call<'_>,
     machine: &MachineDir,

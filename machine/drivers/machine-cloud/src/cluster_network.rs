@@ -59,14 +59,15 @@ impl ClusterNetwork {
         claims::owner(machine, self.id)
     }
 
-    /// The name of each resource.
+    /// Returns the name that is given to each of the cluster's shared resources.
     #[must_use]
     pub fn name(&self, owner: Owner) -> String {
         let cluster = self.cluster.as_str().replace(|c: char| !c.is_ascii_alphanumeric(), "-");
         format!("rmachine-{cluster:.MAX_NAME$}{}", Self::name_suffix(owner))
     }
 
-    /// Returns the suffix of the resources' name, which distinguishes the clusters of two stores.
+    /// Returns the suffix of the shared resources' name. The suffix distinguishes clusters that have the same name but
+    /// belong to different stores.
     #[must_use]
     pub fn name_suffix(owner: Owner) -> String {
         format!("-{:08x}", owner.machine.as_fields().0 ^ owner.store.unwrap_or_default().as_fields().0)
@@ -116,8 +117,8 @@ impl ClusterNetwork {
         })?)
     }
 
-    /// Checks that the network may be created, when the provider does not list it. Fails if a fully created machine
-    /// already belongs to the network, because the network is then in another account or was deleted.
+    /// Checks that the network may be created. Call this when the provider does not list the network. Fails if a fully
+    /// created machine already belongs to the network, because the network is then in another account or was deleted.
     pub fn check_is_new(&self, machine: &MachineDir) -> Result<(), DriverError> {
         let Some(user) = self.other_members(machine)?.into_iter().next() else { return Ok(()) };
         Err(DriverError::check(format!(
@@ -137,7 +138,8 @@ impl ClusterNetwork {
         Ok(names)
     }
 
-    /// Warns that rules were lost, when a firewall is created for a cluster that has machines already.
+    /// Warns that the user's firewall rules were lost. Call this when creating a firewall for a cluster that already
+    /// has machines.
     pub fn warn_of_lost_rules(&self, call: &Call<'_>) {
         call.warn(format!(
             "the firewall was deleted, and its replacement has none of your rules and restrictions: see \

@@ -11,7 +11,7 @@ use uuid::Uuid;
 pub struct Owner {
     /// The machine's id.
     pub machine: Uuid,
-    /// The store's id. Resources of the first release have none.
+    /// The store's id, or `None` for a resource that rmachine's first release created.
     pub store: Option<Uuid>,
 }
 

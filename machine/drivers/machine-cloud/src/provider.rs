@@ -108,7 +108,7 @@ pub struct Launch<'a> {
     pub machine: &'a MachineDir,
     /// The tags of every resource.
     pub owner: Owner,
-    /// The `authorized_keys` line of the login.
+    /// The public key for logging in to the server, as an `authorized_keys` line.
     pub public_key: &'a str,
     /// The Ignition config, for [`System::Hostos`].
     pub ignition: Option<&'a str>,

@@ -39,8 +39,8 @@ pub(crate) struct ServerRecord {
     pub(crate) provider_id: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     provider_settings: Option<Value>,
-    /// The remaining keys of a record that docker-machine wrote. They include `Arch`, since plugins may store a value
-    /// of any type there.
+    /// The remaining keys of a record that docker-machine wrote. `Arch` is kept here instead of in a typed field, since
+    /// plugins may store a value of any type under that key.
     #[serde(flatten)]
     other: Map<String, Value>,
 }

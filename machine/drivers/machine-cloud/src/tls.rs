@@ -1,4 +1,5 @@
-//! Decides which servers are trusted: by the system's and the public CAs, by a CA file, or by a pinned certificate.
+//! Decides which TLS servers are trusted. A server is verified against the system's CAs together with the public CAs,
+//! against a CA file, or against a pinned certificate.
 
 use std::path::Path;
 use std::str::FromStr;

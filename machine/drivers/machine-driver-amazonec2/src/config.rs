@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use machine_cloud::credentials::{tool_config, variable};
 use machine_core::driver::DriverError;
 
-/// Keys and values. An indented line below `ec2 =` has the key `ec2.NAME`.
+/// The keys and values of one section of an AWS configuration file. Nested settings are flattened: an indented `NAME`
+/// below `ec2 =` gets the key `ec2.NAME`.
 pub(crate) type Section = BTreeMap<String, String>;
 
 /// The contents of `~/.aws/config` and `~/.aws/credentials`, with one profile selected.

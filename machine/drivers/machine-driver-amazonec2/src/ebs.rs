@@ -150,8 +150,8 @@ fn next_batch_size(last_size: usize, took: Duration) -> usize {
     usize::try_from(fitting).unwrap_or(usize::MAX).clamp(1, MAX_CONNECTIONS)
 }
 
-/// Derives the EBS endpoint from the EC2 endpoint. AWS has a host for each service. Any other EC2 endpoint is expected
-/// to serve EBS too, so that its requests never go to AWS.
+/// Derives the EBS endpoint from the EC2 endpoint. At AWS, each service has its own host. An EC2 endpoint outside AWS
+/// is expected to serve EBS too, so that requests meant for that endpoint never go to AWS.
 fn endpoint_beside(ec2: &str, region: &str) -> String {
     let is_aws = |host: &str| host.contains(".amazonaws.") || host.ends_with(".api.aws");
     if Url::parse(ec2).is_ok_and(|url| url.host_str().is_some_and(is_aws)) {

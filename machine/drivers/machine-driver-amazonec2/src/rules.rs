@@ -73,8 +73,8 @@ fn rule(protocol: &str, ports: RangeInclusive<u16>, source: &IpAddr, description
     Rule { protocol: protocol.into(), ports, source: format!("{source}/32"), description: description.into() }
 }
 
-/// Marks the rules that admit this workstation with its `store`, so that the workstations of a team do not remove each
-/// other's rules.
+/// Adds `store` to the description of each rule that admits this workstation, so that the workstations of a team do not
+/// remove each other's rules.
 pub(crate) fn sign(rules: &mut [Rule], store: &str) {
     for rule in rules.iter_mut().filter(|rule| rule.description == WORKSTATION) {
         rule.description = format!("{WORKSTATION} {store}");

@@ -1,7 +1,8 @@
-//! The tag, the firewall and the VPC of a cluster. DigitalOcean has no way to keep droplets on separate hosts.
+//! Manages the tag, the firewall and the VPC of a cluster. There is no placement group, because DigitalOcean has no way
+//! to keep droplets on separate hosts.
 //!
-//! Neither a firewall nor a VPC can be tagged. The cluster's tag names the owner: the firewall applies to that tag, and
-//! the VPC has it as its description.
+//! Neither a firewall nor a VPC can be tagged, so they refer to their owner through the cluster's tag in other ways.
+//! The firewall applies to that tag, and the VPC has the tag as its description.
 
 use machine_cloud::{ApiResult, ClusterNetwork, Owner, claims, optional};
 use machine_core::driver::{DriverError, MachineDir};

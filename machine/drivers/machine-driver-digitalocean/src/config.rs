@@ -49,7 +49,7 @@ pub struct DropletConfig {
     /// The URL of the API, if it is not DigitalOcean's own.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub endpoint: String,
-    /// The machine's identity, which is in the tag.
+    /// The machine's id, which is part of the tag on its resources.
     pub id: Uuid,
 }
 

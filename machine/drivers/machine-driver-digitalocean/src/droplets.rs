@@ -20,7 +20,8 @@ pub struct Droplet {
     pub id: u64,
     /// The droplet's status: `new`, `active`, `off` or `archive`.
     pub status: String,
-    /// Whether an action is pending. DigitalOcean refuses all others until it is done.
+    /// Whether an action is pending on the droplet. DigitalOcean refuses further actions until the pending action is
+    /// done.
     #[serde(default)]
     pub locked: bool,
     #[serde(default)]

@@ -30,7 +30,7 @@ impl Image {
 }
 
 impl Client<'_> {
-    /// The id of the image at `url`, once it is available in `region`.
+    /// Imports the image at `url` into `region` if necessary, waits until the image is available, and returns its id.
     pub(crate) fn import_image(&self, machine: &MachineDir, url: &str, region: &str) -> ApiResult<u64> {
         let Image { id, name, status, .. } = self.find_or_import(machine, url, region)?;
         if status == "available" {
