@@ -143,8 +143,8 @@ impl<'a> Applications<'a> {
         Ok(machine_store::write_atomic(&file, serde_json::json!(all).to_string().as_bytes(), 0o600)?)
     }
 
-    /// Writes the revocations that this workstation has made to the store again. Call this after a recovery, because
-    /// the surviving member may have missed them.
+    /// Writes this workstation's earlier revocations to the store again. Call this after a recovery, because the
+    /// surviving member may have missed them.
     pub(crate) fn repeat_revocations(&self) -> Result<(), Failure> {
         for issued in self.remembered()? {
             self.put(format!("{REVOKED}{}", issued.serial), &issued)?;

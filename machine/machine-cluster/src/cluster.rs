@@ -78,13 +78,13 @@ pub fn save(context: &Context, cluster: &Cluster) -> Result<(), Failure> {
     Ok(machine_store::write_atomic(&file(context, &cluster.name), &text, 0o600)?)
 }
 
-/// Returns all clusters, by name.
+/// Returns all clusters, sorted by name.
 pub fn all(context: &Context) -> Result<Vec<Cluster>, Failure> {
     names(context)?.iter().filter_map(|name| find(context, name).transpose()).collect()
 }
 
-/// Returns the clusters whose records can be read, by name, and calls `report` with each failure. One damaged record
-/// therefore does not hide the other clusters.
+/// Returns the readable clusters sorted by name, and calls `report` with each failure. One damaged record therefore
+/// does not hide the other clusters.
 pub fn readable(context: &Context, report: impl Fn(&Failure)) -> Vec<Cluster> {
     let names = names(context).inspect_err(&report).unwrap_or_default();
     names.iter().filter_map(|name| find(context, name).inspect_err(&report).ok().flatten()).collect()

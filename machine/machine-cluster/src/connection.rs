@@ -89,7 +89,7 @@ impl Connection {
     }
 }
 
-/// Returns the endpoints at which this workstation reaches the machines that may have a member.
+/// Returns the kv endpoint of each machine that may run a store member, as reached from this workstation.
 pub(crate) fn endpoints(context: &Context, name: &MachineName) -> Result<Vec<String>, Failure> {
     Ok(cluster::machines(context, name)?
         .iter()

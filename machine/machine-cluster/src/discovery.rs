@@ -66,7 +66,7 @@ pub fn is_served(context: &Context, url: &str) -> bool {
     !url.is_empty() && (!is_bare_token || own_service(context).is_some())
 }
 
-/// Refuses a URL at which no machine can register, before any machine is made for it.
+/// Rejects a discovery URL at which no machine could register. Call this before creating any machine.
 pub fn check(context: &Context, url: &str) -> Result<(), Failure> {
     let source = source(context, url)?;
     if matches!(source, Source::Token { .. } | Source::Etcd { .. }) {

@@ -16,11 +16,11 @@ use crate::{cluster, keys, quorum};
 
 /// The key prefix under which closed prefixes are listed. kvd denies workers and readers access to each listed prefix.
 pub(crate) const CLOSED_PREFIXES: &str = "/_rmachine/closed/";
-/// A command that succeeds only on a release that supports these rules. `fleetctl create-key` was added in the same
-/// release as the rules.
+/// A command that succeeds only on a release that supports the hardening rules. `fleetctl create-key` was added in the
+/// same release as those rules.
 const CHECK_RELEASE: &str = "PATH=/opt/rmachine/bin:$PATH; fleetctl create-key --help";
 
-/// Prevents units that a new cluster's workers submit from running on its managers. Failures are printed as warnings.
+/// Restricts a new cluster so that units submitted by workers cannot run on managers. Failures are printed as warnings.
 pub fn confine_workers(context: &Context, cluster: &MachineName) {
     let confine = || {
         Connection::open(context, cluster, TIMEOUT)?

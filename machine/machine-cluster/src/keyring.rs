@@ -73,7 +73,8 @@ impl Keyring {
         Ok(Self { present, former, data_key: None })
     }
 
-    /// Adds the CA or the data key that comes with a backup. The key only decrypts that backup, and is not stored.
+    /// Adds the CA or the data key that comes with a backup. The added key is used only to decrypt that backup, and is
+    /// not stored.
     pub(crate) fn with_ca_of(mut self, backup: &crate::backups::source::Fetched) -> Result<Self, Failure> {
         if let Some(pem) = &backup.authority {
             self.former.push(parse(pem, Path::new(&backup.origin))?);

@@ -24,7 +24,8 @@ use crate::{authority, cluster, daemons, quorum, roles};
 
 /// The path at which a running machine stores its new key until the key has a certificate.
 const NEXT_KEY: &str = "/var/lib/fleet/next-key.pem";
-/// The files of a machine's certificate as a member, and its key if that was created for a boot config.
+/// The file names of a machine's member certificate and of its private key. The key file exists only if the key was
+/// created for a boot config.
 pub const MEMBER: [&str; 2] = ["member.pem", "member-key.pem"];
 
 /// Returns the cluster's CA and the workstation's certificate, and creates them if they are missing. The caller holds
@@ -86,7 +87,7 @@ pub(crate) fn is_administrator(directory: &Path) -> bool {
     certificate.is_ok_and(|it| CertificateRole::of(&it) == Some(CertificateRole::Admin))
 }
 
-/// Returns the CA alone, for a caller that does not hold the lock.
+/// Takes the cluster's lock and returns the CA's certificate and key. The caller must not already hold that lock.
 pub fn authority_pair(context: &Context, name: &MachineName) -> Result<Pair, Failure> {
     let _lock = cluster::lock(context, name)?;
     Ok(cluster_keys(context, name)?.0)
@@ -147,7 +148,8 @@ fn renew_member(context: &Context, machine: &Machine) -> Result<(), Failure> {
     certify(machine, &shell, &authority_pair(context, cluster)?, role, member.address).map(drop)
 }
 
-/// Lets a running machine create a key, installs a certificate for it there, and returns the certificate.
+/// Makes a running machine generate a key, signs a certificate for that key, and installs the certificate on the
+/// machine. Returns the certificate.
 pub(crate) fn certify(
     machine: &Machine,
     shell: &Shell,

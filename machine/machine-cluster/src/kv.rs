@@ -342,7 +342,7 @@ impl Kv {
         Ok(self.call_fleet(Request::new(Method::POST, path).with_body("{}"))?)
     }
 
-    /// Creates a single-use token with which this machine joins as a worker with these names.
+    /// Creates a single-use token that lets the machine `id` join as a worker under the given `names`.
     pub fn invite(&self, id: Uuid, names: &[String], good_for: Duration) -> Result<String, Failure> {
         let request = json!({
             "machineID": id.simple().to_string(),

@@ -20,8 +20,8 @@ use crate::{cluster, daemons, detached, firewall, join, kubernetes, roles};
 
 /// How long to wait for units to move away from a machine that leaves.
 const MOVE_LIMIT: Duration = Duration::from_secs(15);
-/// How long to wait for the next swarm task to move away. Its successor may have to pull an image and become healthy
-/// first.
+/// How long to wait for the next swarm task to move away. The task's replacement may have to pull an image and become
+/// healthy first.
 const TASK_LIMIT: Duration = Duration::from_secs(120);
 
 /// Removes machines from their clusters. The machines keep running.
@@ -88,7 +88,8 @@ pub(crate) fn remove_file(path: PathBuf) -> Result<(), Failure> {
         .map_err(|error| Failure::because(format!("could not remove {}", path.display()), &error))
 }
 
-/// Waits until a machine's units and tasks have moved to others, if there are any.
+/// Drains a machine, and waits until its units and tasks have moved to other machines. Does nothing if no other machine
+/// has finished joining the cluster.
 pub fn drain(context: &Context, cluster: &MachineName, name: &MachineName) -> Result<(), Failure> {
     let stored = cluster::load(context, cluster)?;
     let id = stored.members.get(name).and_then(|member| member.machine);

@@ -17,7 +17,7 @@ const STATE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The connect timeout, which allows for one lost SYN. It can be this short because the kernel accepts a connection
 /// however busy the daemon is.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(1500);
-/// The timeout for the state of a machine that accepted no connection.
+/// The timeout for querying a machine's state after the machine has failed to accept a connection.
 const SHORT_STATE_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The state of a machine, as far as it can be determined without querying its daemons.

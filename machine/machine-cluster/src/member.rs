@@ -80,7 +80,8 @@ pub fn remove_keys_from_boot_config(machine: &Machine) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Gives a running machine the certificate and the settings of its role. It has been [announced](announce) at `address`.
+/// Gives a running machine the certificate and the settings of its role. The machine must already have been
+/// [announced](announce) at `address`.
 pub(crate) fn configure(
     context: &Context,
     plan: &Plan,

@@ -50,7 +50,8 @@ pub fn certify(context: &Context, machine: &mut Machine) -> Result<(), Failure> 
     renewed
 }
 
-/// Renews the certificate of a machine whose state was just read, if it has moved.
+/// Renews a machine's certificate if the machine's address has changed. The caller must just have read the machine's
+/// state.
 pub fn follow(context: &Context, machine: &Machine) -> Result<(), Failure> {
     if !has_moved(machine) {
         return Ok(());

@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-/// Returns the response for `path`, which has no query, with the items of all its later pages.
+/// Fetches all pages of `path` and merges their items into one response. `path` must not have a query string.
 pub(crate) fn read_all<E>(path: &str, get: impl Fn(&str) -> Result<Value, E>) -> Result<Value, E> {
     let mut whole = get(path)?;
     let Some(fields) = whole.as_object_mut() else { return Ok(whole) };

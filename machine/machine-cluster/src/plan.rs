@@ -36,7 +36,7 @@ pub struct Plan {
     /// Whether this command creates the cluster.
     is_new: bool,
     /// The number of initial members that must run before any of them can serve. It is 0 unless this command creates
-    /// all initial members and lists them itself.
+    /// all initial members without using a discovery service.
     needed: usize,
     /// Machines of this command that failed so far.
     failed: Mutex<BTreeSet<MachineName>>,
@@ -103,8 +103,8 @@ pub fn majority(
         .transpose()
 }
 
-/// Decides which machines on a switch bootstrap the cluster and which join it, and saves that after all checks.
-/// `control_planes` is how many of them will run Kubernetes' control plane.
+/// Decides which machines on a switch bootstrap the cluster and which join it. The decision is saved once all checks
+/// have passed. `control_planes` is the number of machines that will run Kubernetes' control plane.
 pub fn decide(
     context: &Context,
     name: MachineName,

@@ -47,7 +47,7 @@ pub fn open(
         .try_for_each(|machine| change(context, machine, &admitting(ports, sources), &Rules::new()))
 }
 
-/// Removes the rules for these ports from `sources`, or from all sources if none is given. Nothing changes if any
+/// Removes the rules that open these ports to `sources`, or to any source if `sources` is empty. Nothing changes if any
 /// removal is refused.
 pub fn close(
     context: &Context,

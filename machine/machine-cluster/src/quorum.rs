@@ -22,7 +22,7 @@ const SERVE_LIMIT: Duration = Duration::from_secs(180);
 #[non_exhaustive]
 pub struct Observation {
     pub quorum: Quorum,
-    /// The members as the most advanced member knows them; empty when none answers.
+    /// The member list as reported by the member with the highest revision. It is empty if no member answers.
     pub members: Vec<KvMember>,
     pub statuses: BTreeMap<MachineName, KvStatus>,
     /// Members that the workstation has no way to query. They count as serving while the store has a leader.
@@ -93,8 +93,8 @@ pub fn observe_through(kv: &Kv, record: &Cluster) -> Result<Observation, Failure
     Ok(Observation { quorum: Quorum { cluster: record.name.clone(), voters }, members, statuses, unobserved })
 }
 
-/// Returns whether the workstation cannot query a member. That applies to a promoted bare machine, and to a manager
-/// added by `docker swarm join`, which serves everything on one port.
+/// Returns whether the workstation cannot query a member. That applies to a machine that is recorded as a worker but
+/// has since been promoted, and to a manager added by `docker swarm join`, which serves everything on one port.
 fn is_unobserved(record: &Cluster, member: &KvMember) -> bool {
     match machine_of(record, member) {
         Some(machine) => record.members[&machine].worker,

@@ -57,7 +57,8 @@ pub(crate) fn confirmed_managers(context: &Context, cluster: &MachineName) -> Re
     Ok(machines)
 }
 
-/// Queries the machine itself whether it was demoted, for when kv cannot tell. Returns false if it does not answer.
+/// Asks the machine itself whether it was demoted. Use this when kv cannot provide the machine's role. Returns false if
+/// the machine does not answer.
 pub fn reports_demotion(machine: &Machine) -> bool {
     machine.state(STATE_TIMEOUT).is_ok_and(|state| state == State::Running)
         && run_as_root(machine, IS_WORKER).is_ok()

@@ -44,7 +44,7 @@ impl PeerAddress {
         Ok(())
     }
 
-    /// Returns the address of a running machine.
+    /// Resolves this choice of address to the IPv4 address of a running machine.
     pub(crate) fn of(self, machine: &Machine) -> Result<Ipv4Addr, Failure> {
         let (kind, address) = match (self, machine.kind.hypervisor()) {
             (Self::Fixed(address), _) => return Ok(address),

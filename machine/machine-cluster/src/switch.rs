@@ -29,8 +29,8 @@ const LOG: &str = "switch.log";
 /// How long a switch without machines keeps running, so that a restarting machine can reconnect.
 const IDLE: Duration = Duration::from_secs(60);
 const START_LIMIT: Duration = Duration::from_secs(10);
-/// How long to wait for an unused switch to exit after it was told to. The wait is limited because a boot server may
-/// keep a switch running that has no machines.
+/// How long to wait for an unused switch to exit after it was told to stop. The wait is limited because a boot server
+/// may keep the switch running even without machines.
 const END_LIMIT: Duration = Duration::from_millis(500);
 /// The network of the shared switch. It is next to 10.66.0.0/16, which is divided among clusters.
 const SHARED_NETWORK: std::net::Ipv4Addr = std::net::Ipv4Addr::new(10, 67, 0, 0);

@@ -34,7 +34,8 @@ pub(crate) fn remember(machine: &Machine) {
     }
 }
 
-/// Returns whether the engine's certificate is for another address than the provider last reported.
+/// Returns whether the machine's last known address is missing from the engine's certificate. This applies only if a
+/// provider or a router chooses the address.
 pub fn has_moved(machine: &Machine) -> bool {
     let read = |file: &str| std::fs::read_to_string(machine.place.dir.join(file)).unwrap_or_default();
     let lacks = |address| {

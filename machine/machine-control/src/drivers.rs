@@ -85,7 +85,7 @@ pub fn kill_orphans(dir: &Path) -> usize {
     hypervisors().map(|(_, hypervisor)| hypervisor.kill_orphans(dir)).sum()
 }
 
-/// Kills the local machine in a directory whose record is unreadable.
+/// Kills the local machine in `dir`. Use this when the machine's record is unreadable.
 pub fn kill_unrecorded(dir: &Path) -> Result<(), Failure> {
     Ok(hypervisors().try_for_each(|(_, hypervisor)| hypervisor.kill_unrecorded(dir))?)
 }

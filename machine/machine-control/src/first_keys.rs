@@ -1,5 +1,5 @@
-//! Temporary keys for the first boot of a server that gets its config as user data. The provider stores user data, and
-//! containers can read it.
+//! Temporary keys for the first boot of a server that gets its config as user data. Permanent private keys must stay
+//! out of user data, because the provider stores that data and containers can read it.
 //!
 //! The engine starts with a certificate that no client trusts. The temporary ssh host key is trusted only for sending
 //! the permanent host key, which is pinned from the beginning.

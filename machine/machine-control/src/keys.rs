@@ -116,8 +116,9 @@ pub fn renew_client_copy(context: &Context, dir: &Path) {
     }
 }
 
-/// Returns a machine's own keys from its directory, and copies the files that its clients need there. Missing keys are
-/// created. The caller ensures that the files reach the disk before the machine counts as created.
+/// Returns a machine's own keys from its directory, and copies the CA certificate and the client's certificate and key
+/// into that directory. Missing keys are created. The caller ensures that the files reach the disk before the machine
+/// counts as created.
 ///
 /// A machine that came with its own ssh server gets no host key, and its login key is already in the directory.
 pub fn own_keys(context: &Context, machine: &Machine) -> Result<MachineKeys, Failure> {

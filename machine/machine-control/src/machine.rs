@@ -138,7 +138,7 @@ impl Machine {
         Ok(state)
     }
 
-    /// Returns the URL of the machine's engine while it runs.
+    /// Returns the URL of the machine's engine. Fails unless the machine is running or starting.
     pub fn url(&self) -> Result<String, Failure> {
         match self.state(Duration::from_secs(5))? {
             State::Running | State::Starting => {}
@@ -166,7 +166,8 @@ pub fn known(word: &str) -> Result<MachineName, Failure> {
     word.parse().map_err(|_| machine_store::StoreError::NoMachine(word.to_owned()).into())
 }
 
-/// Returns the names given, or the default machine if there is one.
+/// Parses the given machine names. If none is given, returns the default machine, and fails if that machine does not
+/// exist.
 pub fn names_or_default(context: &Context, names: &[String]) -> Result<Vec<MachineName>, Failure> {
     if !names.is_empty() {
         return names.iter().map(|name| known(name)).collect();
@@ -196,7 +197,8 @@ pub fn all_known(context: &Context, names: &[String]) -> Result<Vec<MachineName>
     }
 }
 
-/// Returns the name given, or the default machine if there is one.
+/// Parses the given machine name. If none is given, returns the default machine, and fails if that machine does not
+/// exist.
 pub fn name_or_default(context: &Context, name: Option<&String>) -> Result<MachineName, Failure> {
     Ok(names_or_default(context, name.map_or(&[], std::slice::from_ref))?.remove(0))
 }

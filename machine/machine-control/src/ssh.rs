@@ -96,7 +96,7 @@ fn pin(name: &MachineName, target: &Target, known_hosts: &Path) -> Result<(), Fa
     Ok(machine_store::write_atomic(known_hosts, line.as_bytes(), 0o600)?)
 }
 
-/// Returns the key of a machine that docker-machine made.
+/// Returns the path of the machine's login key if docker-machine created the machine.
 fn foreign_key(machine: &Machine) -> Result<Option<PathBuf>, Failure> {
     if machine_store::is_there(&machine.place.dir.join("id_ed25519"))? {
         return Ok(None);

@@ -75,7 +75,8 @@ impl Call {
         }
     }
 
-    /// Returns the binds in the request's body. For a start, `body` is the container as the engine describes it.
+    /// Returns the binds in the request's body. If the request starts a container, `body` is the engine's description
+    /// of that container.
     #[must_use]
     pub fn binds(&self, body: &Value) -> Vec<Bind> {
         let body = Node { value: body, pointer: String::new() };
@@ -145,7 +146,7 @@ fn mount(mount: &Node<'_>) -> Option<Bind> {
     }
 }
 
-/// Returns the bind of a volume of the local driver with `o=bind`.
+/// Returns the path that a volume binds, if the volume uses the `local` driver with `o=bind` or `o=rbind`.
 fn volume(driver: &Node<'_>, options: &Node<'_>) -> Option<Bind> {
     let flags = options.get("o").text();
     let device = options.get("device");

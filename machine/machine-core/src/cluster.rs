@@ -174,9 +174,9 @@ impl Cluster {
     }
 
     /// Adds a machine that is created as a worker. A worker is never an initial member of the store, even if it boots
-    /// together with the initial members, which must be admitted first. Without an `address`, a worker that replaces a
-    /// member keeps that member's address. A new worker then gets an address on the switch, taken from `listed` if that
-    /// has a free address.
+    /// together with the initial members, which must be admitted first. If `address` is `None`, a worker that replaces
+    /// a member keeps that member's address, and a new worker gets a free address on the switch, preferably from
+    /// `listed`.
     ///
     /// [`Member::worker`] stays false, as for a demoted manager, because the store and not this record decides which
     /// role a member currently has.
@@ -282,7 +282,7 @@ impl Cluster {
         all.find(|address| !self.has_address(*address)).ok_or_else(|| AdmitError::Full(self.name.clone()))
     }
 
-    /// Returns the members whose kv has served, without `except`.
+    /// Returns all members that have finished joining, other than `except`.
     pub fn others<'a>(
         &'a self,
         except: &'a MachineName,

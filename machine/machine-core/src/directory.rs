@@ -80,7 +80,8 @@ fn innermost<'a>(all: &'a [Directory], path: &Path) -> Option<&'a Directory> {
     all.iter().filter(|share| path.starts_with(&share.target)).max_by_key(|share| share.target.len())
 }
 
-/// Returns the share through which a machine sees `source` with these rights, and the path there.
+/// Finds a share through which a machine sees `source`, and returns that share and the path on the machine. The share
+/// must be writable unless `read_only` is set.
 #[must_use]
 pub fn locate<'a>(
     all: &'a [Directory],
@@ -96,9 +97,9 @@ pub fn locate<'a>(
 /// Creates a new share for `source`, an absolute path. The share gets the same path on the machine if possible, and
 /// otherwise a path below `/mnt/workstation`.
 ///
-/// The new share overlaps no share in `all`, except the shares that it `replaces`. Bind mounts are recursive, so a
-/// container that binds the outer of two overlapping shares would also get the inner share, with the inner share's
-/// rights.
+/// The new share overlaps no share in `all`, except the shares that it `replaces`. Overlaps are avoided because bind
+/// mounts are recursive: a container that binds the outer of two overlapping shares would also get the inner share,
+/// with the inner share's rights.
 #[must_use]
 pub fn on_demand(
     all: &[Directory],

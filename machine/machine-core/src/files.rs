@@ -16,8 +16,8 @@ pub const REPORT: &str = "report.log";
 pub const HYPERVISOR_LOG: &str = "qemu.log";
 /// Errors while forwarding the ports that containers publish.
 pub const PORTS_LOG: &str = "ports.log";
-/// A marker file that exists while the machine is a manager of Kubernetes, so that its firewall also opens Kubernetes'
-/// ports.
+/// A marker file that exists while the machine is a Kubernetes manager. If the file exists, the machine's firewall also
+/// opens Kubernetes' ports.
 pub const KUBERNETES: &str = "kubernetes";
 /// The private key to log in with. Despite its name, it may be of any type.
 pub const LOGIN_KEY: &str = "id_ed25519";

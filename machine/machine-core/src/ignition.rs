@@ -46,8 +46,8 @@ pub enum Keys<'a> {
         /// The ssh server's key, in OpenSSH's format.
         ssh_host_key: &'a str,
     },
-    /// Keys that the machine generates: the ssh host key at the server's first start, and the engine's key in the unit
-    /// `after`.
+    /// Keys that the machine generates itself. The ssh host key is generated at the ssh server's first start, and the
+    /// engine's key by the unit named in `after`.
     OnBoard {
         /// Where the engine's certificate will be.
         cert: &'a str,

@@ -66,8 +66,8 @@ impl Change {
 }
 
 impl Capacity {
-    /// Returns a warning for each resource of which a machine wants more than the workstation has. The machine may
-    /// still work, since memory and disk are allocated only when used.
+    /// Returns a warning for each requested resource that exceeds the workstation's capacity. The machine may still
+    /// work, since memory and disk are allocated only when used.
     #[must_use]
     pub fn warnings(&self, wanted: &Resources) -> Vec<String> {
         let mut warnings = Vec::new();

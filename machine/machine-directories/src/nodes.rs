@@ -34,9 +34,10 @@ pub(crate) enum Role {
     /// The root of a share. Its node stands for a path instead of a particular file, so it stays valid when the file at
     /// that path is replaced.
     Source,
-    /// The root above the shares, or the file from which the machine reads changes.
+    /// A node without a real file: either the root directory that contains the shares, or the special file from which
+    /// the machine reads changes.
     Virtual,
-    /// Stands in for a file while a change is replayed. It is never cached.
+    /// A placeholder node that stands in for a file while a change is replayed. It is never cached.
     Phantom,
 }
 
@@ -130,7 +131,7 @@ impl Nodes {
         std::iter::successors(name(id), move |(parent, _)| name(*parent))
     }
 
-    /// The path on the machine, if the node's names lead to the root.
+    /// Returns the node's path on the machine, or `None` if its chain of parents does not reach the root.
     pub(crate) fn path(&self, id: u64) -> Option<PathBuf> {
         let names: Vec<_> = self.ancestry(id).collect();
         let top = names.last().map_or(id, |(parent, _)| *parent);

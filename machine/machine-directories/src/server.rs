@@ -65,7 +65,8 @@ impl Server {
     }
 
     /// Shares a directory or a regular file. `source` must be canonical. The share follows that path: when the file is
-    /// replaced, the machine sees the new one. `hidden` are directories that cannot be entered from above.
+    /// replaced, the machine sees the new one. The machine cannot enter the `hidden` directories that lie below
+    /// `source`.
     ///
     /// # Errors
     /// The number is taken, or the source cannot be opened, leads through a symbolic link or is another kind of file.

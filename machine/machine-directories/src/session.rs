@@ -43,7 +43,7 @@ const LONG: u64 = 600;
 /// The size of `fuse_init_out`.
 const INIT_REPLY_SIZE: usize = 64;
 
-/// How a request was handled, in addition to the fields of its reply.
+/// The outcome of handling a request. The fields of the reply are written separately.
 pub(crate) enum Done {
     Answered,
     /// This many bytes follow the header in the reply's buffers.
@@ -71,7 +71,8 @@ pub(crate) struct Session {
     /// What the current request changes.
     own: Own,
     replayer: Option<Replayer>,
-    /// Whether a machine on a serial port passes invalidations of names on to its kernel.
+    /// Whether the machine passes name invalidations on to its kernel. This applies to shares that are served over a
+    /// serial port.
     can_invalidate: bool,
     /// The notifications to send over the serial port before the next reply.
     pub(crate) notices: Notices,

@@ -349,7 +349,7 @@ impl Source {
             .filter(|dir| is_inside && dir.stat.links > 0)
     }
 
-    /// The path on the machine of a file in the share.
+    /// Returns the path at which the machine sees a file of this share.
     pub(crate) fn path_of(&self, object: &Object) -> Option<PathBuf> {
         Some(
             PathBuf::from(self.export.number.to_string())

@@ -11,7 +11,7 @@ use kube_core::Problem;
 /// How long a failure is tolerated. A failed component is retried, and may have failed only because another component
 /// was not ready yet.
 const FAILURE_GRACE: Duration = Duration::from_secs(150);
-/// The interval between two lines about the same part.
+/// The minimum interval between two progress lines about the same component of a node.
 const REMINDER_INTERVAL: Duration = Duration::from_secs(45);
 const LONGEST_REASON: usize = 100;
 
@@ -24,7 +24,7 @@ pub(crate) struct Progress {
 
 #[derive(Default)]
 struct Node {
-    /// The pairs of part and reason that the node has reported so far.
+    /// The problems that the node has reported so far, each as a component and a reason.
     states: BTreeSet<(String, String)>,
     program_bytes: u64,
     failing_since: Option<Duration>,

@@ -200,7 +200,8 @@ async fn wait_for_node(
     }
 }
 
-/// Returns what a machine waits for.
+/// Returns the problem that keeps a machine from being ready with these settings, or `None` if there is nothing to wait
+/// for.
 fn awaited(status: &std::result::Result<Status, String>, settings: &Settings) -> Option<Problem> {
     let version = settings.version;
     let lacks_plugin = |status: &Status| {

@@ -149,7 +149,7 @@ pub(crate) fn link_programs(shell: &Shell) -> Result<(), DriverError> {
     shell.root(&link).map(drop)
 }
 
-/// Writes the engine's files, and preserves those of any Docker that the host had before.
+/// Writes the engine's files. If the host already had Docker, Docker's files are preserved.
 fn write_engine_files(shell: &Shell, ignition: &[u8], session: &Session<'_>) -> Result<(), DriverError> {
     let warn = |text| session.observer.notice(Event::Warning(text));
     let is_first = shell.root(&format!("test -e /etc/systemd/system/{UNIT} || echo first"))? == "first";

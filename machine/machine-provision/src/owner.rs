@@ -209,7 +209,7 @@ fn set_aside(shell: &Shell, session: &Session<'_>, is_cluster_member: bool) -> R
     Ok(())
 }
 
-/// Returns the name of the machine in the same storage path as `machine` whose engine has this certificate.
+/// Searches the storage path of `machine` for the machine whose engine has this certificate, and returns its name.
 fn holder_of(certificate: &str, machine: &MachineDir) -> Option<String> {
     let mut machines = fs::read_dir(machine.dir.parent()?).ok()?.flatten();
     let holder = machines.find(|entry| {

@@ -40,7 +40,7 @@ impl Shell {
         Ok(shell)
     }
 
-    /// Logs in to a host that must have this key instead of the pinned one.
+    /// Logs in to a host, and verifies it against `host_key` instead of the pinned host key.
     pub fn connect_with_key(
         place: &MachineDir,
         address: SocketAddr,

@@ -78,7 +78,7 @@ pub struct Config {
     pub any: bool,
     /// The file of the [`Inventory`].
     pub book: PathBuf,
-    /// matchbox's directories, if there are any.
+    /// The directory that contains matchbox's subdirectories, if matchbox profiles are used.
     pub matchbox: Option<PathBuf>,
     /// Directories where iPXE's files are looked for.
     pub loaders: Vec<PathBuf>,

@@ -14,7 +14,8 @@ use crate::Mac;
 
 /// The lease time in seconds. A booting machine needs its address only for minutes.
 const LEASE: u32 = 3600;
-/// The option by which a relay finds the client's port again (RFC 3046).
+/// The relay agent information option (RFC 3046), which tells a DHCP relay on which port to send the reply to the
+/// client.
 const RELAY_INFORMATION: u8 = 82;
 
 /// The type of a client's DHCP message.
@@ -22,7 +23,7 @@ const RELAY_INFORMATION: u8 = 82;
 pub enum Kind {
     /// The client is looking for servers.
     Discover,
-    /// The client requests an offer from one server.
+    /// The client accepts one server's offer.
     Request,
 }
 
@@ -64,7 +65,7 @@ pub enum Loader {
 pub const BIOS_LOADER: &str = "undionly.kpxe";
 /// iPXE for UEFI on x86-64.
 pub const EFI_LOADER: &str = "ipxe.efi";
-/// iPXE for UEFI on arm64, by Debian's name.
+/// The file name that Debian uses for iPXE for UEFI on arm64.
 pub const ARM64_LOADER: &str = "ipxe-arm64.efi";
 pub(crate) const IPXE_LOADERS: [&str; 3] = [BIOS_LOADER, EFI_LOADER, ARM64_LOADER];
 
@@ -142,7 +143,8 @@ impl Question {
         }
     }
 
-    /// The architecture of the kernels that this client can start, if we have one for it.
+    /// Returns the architecture of the kernels that this client can start, or `None` if we do not support that
+    /// architecture.
     pub(crate) fn kernel_arch(&self) -> Option<Arch> {
         match self.arch {
             11 | 19 => Some(Arch::Arm64),
@@ -181,7 +183,7 @@ impl Question {
         self.lease_with(server, address, &settings, loader)
     }
 
-    /// Builds a full server's answer with the options of a real network.
+    /// Builds the reply of a full DHCP server on a physical network. `settings` are that network's DHCP options.
     pub(crate) fn lease_with(
         &self,
         server: Ipv4Addr,

@@ -4,7 +4,8 @@ use serde_json::Value;
 
 use crate::groups::Group;
 
-/// The kernel arguments for `install_disk`, `install_wipe` and `install_again`, each with a space before it.
+/// Returns the kernel arguments for the keys `install_disk`, `install_wipe` and `install_again` in the group's
+/// metadata. Each argument is preceded by a space.
 pub(crate) fn arguments(group: &Group) -> Result<String, String> {
     let invalid =
         |key: &str, value: &Value, hint: &str| format!("{key} of group `{}` is {value}; {hint}", group.id);

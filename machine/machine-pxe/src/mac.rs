@@ -51,7 +51,8 @@ impl fmt::Display for Mac {
 impl TryFrom<String> for Mac {
     type Error = MacError;
 
-    /// Parses an address from a file, where any address is accepted.
+    /// Parses an address that was stored in a file. Unlike `from_str`, this also accepts the zero address and multicast
+    /// addresses.
     fn try_from(text: String) -> Result<Self, MacError> {
         Self::read(&text).ok_or(MacError(text))
     }

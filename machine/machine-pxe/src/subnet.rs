@@ -19,7 +19,7 @@ pub struct Subnet {
     pub range: RangeInclusive<Ipv4Addr>,
     /// The machines' default route.
     pub gateway: Ipv4Addr,
-    /// The machines' name servers; the gateway if there are none.
+    /// The name servers for the machines. If the list is empty, the gateway is used as the name server.
     pub name_servers: Vec<Ipv4Addr>,
     server: Ipv4Addr,
     mask: Ipv4Addr,
@@ -131,7 +131,7 @@ impl Subnet {
     }
 }
 
-/// The servers of a `resolv.conf` that other computers can reach.
+/// Returns the name servers in a `resolv.conf`, except for loopback addresses, which other computers cannot reach.
 fn name_servers(text: &str) -> Vec<Ipv4Addr> {
     let server =
         |line: &str| line.strip_prefix("nameserver")?.split_whitespace().next()?.parse::<Ipv4Addr>().ok();

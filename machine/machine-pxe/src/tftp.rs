@@ -191,7 +191,7 @@ impl Transfer {
         Step::Send(self.last.clone())
     }
 
-    /// The first block that is not full. It may be empty.
+    /// Returns the number of the last block, which is shorter than the block size and may be empty.
     fn final_block(&self) -> u64 {
         (self.content.len() / self.block_size) as u64 + 1
     }

@@ -20,7 +20,7 @@ const OPEN_LIMIT: Duration = Duration::from_secs(20);
 const REQUEST_LIMIT: Duration = Duration::from_secs(300);
 /// The directory depth beyond which a loop is assumed.
 const DEPTH: usize = 64;
-/// The bits of a mode that hold the type of a file, and their values.
+/// The mask for the file type bits of a mode. The following constants are values of these bits.
 const FILE_TYPE: u32 = 0o170_000;
 const DIRECTORY: u32 = 0o040_000;
 const REGULAR: u32 = 0o100_000;

@@ -27,7 +27,7 @@ pub(crate) struct DropletProvider {
     pub(crate) adopted: Option<Adopted>,
     /// The user data for a distribution's cloud-init.
     pub(crate) user_data: String,
-    /// The fingerprint of a key of the account, which is used instead of a new one.
+    /// The fingerprint of an existing ssh key in the account. If set, the droplet uses that key instead of a new key.
     pub(crate) existing_key: Option<String>,
     pub(crate) cluster_network: Option<ClusterNetwork>,
     token: Option<String>,

@@ -76,7 +76,7 @@ impl Process {
         Ok(Self { program, stdout, child, stderr, stderr_reader })
     }
 
-    /// Reads the next line of the driver's output, waiting until `limit` after `start`.
+    /// Reads the next line of the driver's output. Fails if no line arrives by the deadline `start + limit`.
     pub(crate) fn read_line(
         &mut self,
         cancel: &Cancel,

@@ -12,7 +12,7 @@ use serde_json::Value;
 
 use crate::GenericDriver;
 
-/// The placeholder address of a driver that is passed to [`at`].
+/// The placeholder IP address to put in a `GenericDriver` before passing that driver to [`at`].
 pub(crate) const UNRESOLVED: IpAddr = IpAddr::V4(Ipv4Addr::UNSPECIFIED);
 const ADDRESS: &str = "IPAddress";
 const ARCH: &str = "Arch";

@@ -98,7 +98,7 @@ impl<'a> Api<'a> {
         Ok(Self { call, http, headers })
     }
 
-    /// Sends one request. `body` is ignored unless the method has one.
+    /// Sends one request. `body` is ignored if the HTTP method takes no body.
     pub(crate) fn send(&self, method: &str, path: &str, body: &Value) -> ApiResult<Response> {
         let operation = &format!("{method} {}", path.split('?').next().unwrap_or(path));
         let body = body.to_string();

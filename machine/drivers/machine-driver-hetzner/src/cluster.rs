@@ -23,7 +23,7 @@ pub(crate) const KINDS: [&str; 3] = [FIREWALL, NETWORK, GROUP];
 const RANGE: Ipv4Addr = Ipv4Addr::new(172, 16, 0, 0);
 /// Hetzner's limit on the servers of a placement group.
 const MAX_SPREAD: usize = 10;
-/// The label of a network that records the location of its first server.
+/// The name of the label in which a network records the location of its first server.
 const LOCATION_LABEL: &str = "rmachine-location";
 const DEFAULT_ZONE: &str = "eu-central";
 

@@ -22,7 +22,7 @@ impl Choice<'_> {
 }
 
 /// Chooses the disk. `named` is the user's choice, and `former` is the [`Choice::stable_name`] from an earlier
-/// installation of this machine. The error text follows "no disk was chosen:".
+/// installation of this machine. An error is worded to be printed after the prefix "no disk was chosen:".
 pub(crate) fn choose<'a>(
     disks: &'a [Disk],
     named: Option<&str>,

@@ -15,9 +15,9 @@ use crate::{NAME, SSH_PORT, USER, power};
 
 pub(crate) struct MetalDriver {
     computer: Computer,
-    /// The request of `create`, until it has been checked.
+    /// The installation that `create` requested. It is stored here until it has been checked.
     plan: Option<Plan>,
-    /// The checked installation, until the installed system runs.
+    /// The installation after it has passed its checks. It is stored here until the installed system is running.
     setup: Option<Setup>,
     claim: Claim,
 }

@@ -23,7 +23,8 @@ struct Menu {
 #[derive(Clone, Debug)]
 pub(crate) struct Entry {
     pub(crate) mac: Mac,
-    /// The key whose fingerprint the list shows, if the computer runs the installer already.
+    /// The installer's ssh host key, if the computer is already running the installer. The list shows this key's
+    /// fingerprint.
     pub(crate) host_key: Option<String>,
     description: String,
     owner: Option<MachineName>,

@@ -131,7 +131,8 @@ impl Computer {
         self.controller_with(stored_password(session.place)?.as_deref(), session.cancel, REQUEST_TIMEOUT)
     }
 
-    /// Returns the management controller with this `password`, or else with the password from the environment.
+    /// Returns a client for the management controller, if the computer has a controller. The client logs in with
+    /// `password`, or else with the password from the environment.
     pub(crate) fn controller_with<'a>(
         &'a self,
         password: Option<&str>,

@@ -20,7 +20,7 @@ use crate::lan::{Found, Lan};
 use crate::record::{Computer, Stage};
 use crate::{first_config, owner, power, terminal};
 
-/// The time without a repeated boot request after which the firmware has probably given up.
+/// If the firmware has not repeated its boot request for this long, it has probably given up.
 const FIRMWARE_SILENCE: Duration = Duration::from_secs(20);
 
 /// An installation whose checks have passed.

@@ -74,7 +74,7 @@ pub(crate) fn vm_of(api: &Api<'_>, machine: &MachineDir) -> ApiResult<Option<Vm>
     Ok(vms(api, None)?.into_iter().find(is_it))
 }
 
-/// Fetches a VM's current status. The list of all VMs lags some seconds behind it.
+/// Fetches a VM's current status. The status in the list of all VMs is some seconds out of date.
 fn status(api: &Api<'_>, id: &str) -> ApiResult<Status> {
     api.get(&format!("/nodes/{id}/status/current"))
 }

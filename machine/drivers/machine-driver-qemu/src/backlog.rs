@@ -41,7 +41,7 @@ fn raise_in(pid: i32, table: &str) -> io::Result<()> {
     workstation_os::set_backlogs(pid, &table.lines().filter_map(tcp_listener).collect::<Vec<_>>(), BACKLOG)
 }
 
-/// The descriptor in a line of `info usernet`.
+/// Returns the file descriptor from a line of `info usernet`, if that line describes a forwarded TCP port.
 fn tcp_listener(line: &str) -> Option<RawFd> {
     line.trim_start().strip_prefix("TCP[HOST_FORWARD]")?.split_whitespace().next()?.parse().ok()
 }

@@ -129,7 +129,7 @@ pub struct QemuConfig {
     pub mac: String,
     /// The port forwards into the machine.
     pub forwards: Vec<Forward>,
-    /// Guest ports whose host port the user chose, so that it must not move.
+    /// The guest ports for which the user chose the host port. These forwards must never move to another host port.
     pub pinned: Vec<u16>,
     /// Ports of this workstation to choose from.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -36,7 +36,7 @@ pub fn socket(number: u32) -> String {
     machine_core::files::directory_socket(number)
 }
 
-/// QEMU's name for the port and its socket.
+/// Returns QEMU's id for a shared directory's serial port and for that port's socket.
 fn id(number: u32) -> String {
     format!("directory{number}")
 }
@@ -116,7 +116,7 @@ pub(crate) fn announce(line: String, transport: Transport, directories: &[Direct
     }
 }
 
-/// Assigns the directory a free number from the range for its kind.
+/// Assigns the directory a free number. Directories that are shared on demand are numbered in a separate range.
 pub(crate) fn number(others: &[Directory], directory: Directory) -> Directory {
     let first = if directory.is_on_demand() { FIRST_ON_DEMAND } else { 1 };
     let alike = others.iter().filter(|other| other.is_on_demand() == directory.is_on_demand());

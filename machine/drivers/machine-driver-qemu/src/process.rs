@@ -37,7 +37,8 @@ impl Process {
         (ours && start_time(pid) == Some(start)).then_some(Self { pid, start })
     }
 
-    /// Finds every QEMU whose machine directory `dir` was removed, by the deleted disk that it still holds open.
+    /// Finds every QEMU that is still running although its machine directory `dir` was removed. Such a process is
+    /// recognised by the deleted disk that it still holds open.
     pub(crate) fn orphans(dir: &Path) -> Vec<Self> {
         let disk = dir.join(files::DISK);
         let holders = deleted_open_files(PID_OPTION)

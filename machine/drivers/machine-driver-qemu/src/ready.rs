@@ -21,7 +21,7 @@ use workstation_os::WriteWatch;
 use crate::files;
 use crate::qmp::{Qmp, QmpError};
 
-/// How long a panicking kernel may still print before it is reported.
+/// How long to let a panicking kernel finish its output before the panic is reported.
 const PANIC_OUTPUT_TIME: Duration = Duration::from_millis(700);
 const TICK: Duration = Duration::from_millis(50);
 /// The maximum number of stages that count as progress. No boot has this many stages, so any further reports are

@@ -43,7 +43,7 @@ pub trait Hypervisor {
         data: Value,
     ) -> Result<Option<Box<dyn RunningMachine>>, DriverError>;
 
-    /// Validates an imported disk and returns the data of the machine that boots `image` with it.
+    /// Validates an imported disk, and returns the driver data for a machine that uses this disk and boots `image`.
     fn import(
         &self,
         name: &MachineName,

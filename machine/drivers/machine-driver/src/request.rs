@@ -86,7 +86,8 @@ pub trait Workstation {
         self.release_for(requested, arch)
     }
 
-    /// The program with the daemons, to be installed on other systems.
+    /// Returns the path of `hostbox`, the program that contains our daemons, for installation on hosts that do not run
+    /// our image.
     fn hostbox(&self) -> Option<PathBuf>;
 
     /// The directories to share with a machine whose login is `user`.

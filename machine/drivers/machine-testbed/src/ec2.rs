@@ -262,7 +262,8 @@ impl Ec2Mock {
         instance.change("StartInstances")
     }
 
-    /// Adds a resource, or returns `None` if its attribute is not unique.
+    /// Adds a resource with the attribute `name` set to `value`. Returns `None` if a resource of the same kind already
+    /// has that value.
     fn add(
         &mut self,
         request: &Request,

@@ -45,7 +45,7 @@ impl Host {
     /// The host's ssh port, which is unprivileged and below the ephemeral ports.
     pub const SSH_PORT: u16 = 12_222;
 
-    /// Admits `user` with any key that occurs in `authorized_keys`.
+    /// Starts a host on which `user` can log in with any key that occurs in `authorized_keys`.
     #[must_use]
     pub fn start(user: &str, authorized_keys: &str) -> Self {
         Self::start_at(Self::random_address(), user, authorized_keys)

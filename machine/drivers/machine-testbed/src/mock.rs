@@ -14,7 +14,7 @@ use crate::server::{Listener, acceptor};
 
 /// A mock of a provider's API. Its simulated time advances with each request.
 pub trait Service: Default + Send + 'static {
-    /// The flags that point its driver to `url`.
+    /// Returns the flags that make this provider's driver send its requests to `url`.
     fn flags(url: &str) -> Vec<String>;
     /// Handles a request.
     fn handle(&mut self, request: &Request) -> Response;

@@ -1,7 +1,8 @@
 //! The data key of a swarm's secrets, stored in a file beside a backup.
 //!
-//! The snapshot contains the data key only in encrypted form, sealed under the cluster's CA, and a logged-in user does
-//! not store the CA's key. Unlike the CA's key, the data key gives no access to any port.
+//! The snapshot contains the data key only in encrypted form. Decrypting it takes the key of the cluster's CA, which a
+//! logged-in user does not store, so the data key is saved separately. Unlike the CA's key, the data key gives no
+//! access to any port.
 
 use std::path::{Path, PathBuf};
 

@@ -54,7 +54,7 @@ impl Fetched {
         Ok(Self { arguments: format!("{name} --from {manager}"), ..fetched })
     }
 
-    /// Reads an uploaded backup that the user has downloaded.
+    /// Decrypts a backup file that the user has downloaded from the bucket.
     pub fn from_archive(file: &Path, key: &Path) -> Result<Self, Failure> {
         Self::decrypt(file.display().to_string(), machine_store::read(file)?.as_slice(), key)
     }

@@ -134,8 +134,8 @@ fn fetch_authority(manager: &Answer, login_key: &Path) -> Result<Authority, Fail
     Ok(authority)
 }
 
-/// Saves an adopted cluster. If an adoption is interrupted before the cluster's record has a member, it runs again.
-/// Such a repeated run replaces no key if the record already exists.
+/// Saves an adopted cluster. An adoption is repeated if it was interrupted before the cluster's record got a member. If
+/// the record already exists, the repeated adoption keeps the existing keys.
 fn save(
     context: &Context,
     name: &MachineName,

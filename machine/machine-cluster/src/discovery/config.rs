@@ -33,7 +33,8 @@ pub(super) fn directory(context: &Context, name: &MachineName) -> PathBuf {
     context.store.cluster(name).join("discovery")
 }
 
-/// Returns the settings of a cluster that has a config, but no member here yet.
+/// Returns a cluster's discovery settings if its shared config has been written but this storage path has not yet
+/// recorded any member.
 pub(super) fn pending(context: &Context, name: &MachineName) -> Result<Option<Settings>, Failure> {
     let path = directory(context, name).join(SETTINGS);
     if !is_there(&path)? || cluster::find(context, name)?.is_some_and(|record| record.is_bootstrapped()) {
@@ -42,7 +43,8 @@ pub(super) fn pending(context: &Context, name: &MachineName) -> Result<Option<Se
     Settings::load(&path).map(Some).map_err(|error| Failure::new(format!("{error:#}")))
 }
 
-/// Returns the config by which machines form this cluster, or join it if it exists. Its secret is valid for `life`.
+/// Returns the Ignition config with which machines form this cluster, or join the cluster if it already exists. The
+/// config's secret is valid for `life`.
 pub fn shared_config(
     context: &Context,
     name: &MachineName,

@@ -65,7 +65,8 @@ pub fn refresh_cluster(context: &Context, name: &MachineName, limit: Duration) -
     })
 }
 
-/// Records a manager of a cluster that has no machine here yet, so that a refresh can query it.
+/// Records one manager of a cluster whose machines are not yet in this storage path, so that a refresh has a manager to
+/// query.
 pub fn add_manager(
     context: &Context,
     name: &MachineName,

@@ -49,7 +49,8 @@ fn write(context: &Context, name: &MachineName, backup: &Path) -> Result<bool, F
     Ok(true)
 }
 
-/// Moves the key file along with a backup that replaces another backup.
+/// Moves the key file of the backup `from` to the backup `to`, for use when `from` replaces `to`. If `from` has no key
+/// file, removes the key file of `to`.
 pub(crate) fn move_keys(from: &Path, to: &Path) -> Result<(), Failure> {
     let Some(keys) = read(from)? else { return remove_file(&beside(to)) };
     machine_store::write_atomic(&beside(to), &keys, 0o600)?;

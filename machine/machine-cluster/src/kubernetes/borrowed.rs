@@ -26,7 +26,7 @@ pub(crate) const SECRETS: &str = "/var/lib/kubernetes/private/secrets.json";
 pub struct Keys<'a> {
     context: &'a Context,
     cluster: MachineName,
-    /// The shared lock on the keys, which only a storage path that has logged in takes.
+    /// The shared lock on the keys. It is taken only if this storage path has logged in to the cluster as a user.
     lock: Option<File>,
 }
 

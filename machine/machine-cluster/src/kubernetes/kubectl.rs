@@ -35,7 +35,8 @@ pub fn unselect() -> Result<(), Failure> {
     Ok(())
 }
 
-/// Returns a kubeconfig that works without rmachine's help, while the forwarder runs.
+/// Returns a kubeconfig that contains its credentials instead of calling rmachine for them. Unless the user has a
+/// cluster login, the kubeconfig works only while the forwarder runs.
 pub fn standalone(context: &Context, name: &MachineName) -> Result<String, Failure> {
     if user::is_logged_in(context, name) {
         return user::standalone(context, name);

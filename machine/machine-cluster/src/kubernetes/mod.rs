@@ -74,7 +74,8 @@ pub fn cluster_of(machine: &Machine) -> Option<&MachineName> {
     if machine.place.dir.join(files::KUBERNETES).exists() { Some(cluster) } else { None }
 }
 
-/// Returns the finished machines that have a member of the cluster's kv, and thus Kubernetes' control plane.
+/// Returns the machines that have finished joining and run a member of the cluster's kv. These machines also run
+/// Kubernetes' control plane.
 fn control_plane(context: &Context, cluster: &MachineName) -> Result<Vec<Machine>, Failure> {
     let members = cluster::find(context, cluster)?.into_iter().flat_map(|stored| stored.members);
     let names = members.filter(|(_, member)| member.complete && !member.worker);

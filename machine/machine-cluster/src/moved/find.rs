@@ -147,7 +147,7 @@ fn certified_address(recorded: Ipv4Addr, certified: &[String], unrelated: &[Stri
     }
 }
 
-/// Changes a machine's address in the record of its cluster, which is locked only if there is a change.
+/// Changes a machine's address in its cluster's record. Takes the cluster's lock only if the address actually changes.
 pub(super) fn change_member(
     context: &Context,
     machine: &Machine,

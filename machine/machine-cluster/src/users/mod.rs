@@ -25,7 +25,8 @@ use crate::kv::Kv;
 use crate::quorum::require_majority;
 use crate::{cluster, joined, moved, roster};
 
-/// The file in the cluster's directory that holds the ids of the removed users that this workstation has seen.
+/// The file in the cluster's directory that lists the ids of removed users, as far as this workstation knows of the
+/// removals.
 const REMOVED: &str = "removed-users.json";
 /// The path that reports whether a manager has Kubernetes. Only managers whose release supports users answer it.
 const HAS_KUBERNETES: &str = "/access/kubernetes";

@@ -1,9 +1,9 @@
-//! Machines that joined a cluster by themselves: by PXE, with a token or by discovery. Those that another workstation created
-//! are reached in the same way.
+//! Machines that joined a cluster by themselves: by PXE, with a token or by discovery. Machines that another
+//! workstation created are reached in the same way.
 //!
-//! rmachine gave them no keys, and a diskless one has new keys after each boot. What they all have is a certificate of
-//! the cluster that names their id, and a fleetd that connects an administrator to their engine. Everything here rests
-//! on that connection (`link`), so it needs no quorum and nothing in the machine's config:
+//! rmachine gave these machines no keys, and a diskless machine has new keys after each boot. However, each machine has
+//! a cluster certificate that contains its id, and a fleetd that connects an administrator to its engine. This module
+//! relies on that connection (`link`), so it needs no quorum and nothing in the machine's config:
 //!
 //! | module | provides |
 //! | --- | --- |
@@ -12,7 +12,7 @@
 //! | [`provider`] | the cloud driver of another workstation's machine |
 //! | [`relay`] | ports on this workstation for Docker and ssh clients |
 //!
-//! `machine_cluster::joined` creates their records.
+//! `machine_cluster::joined` creates the records of these machines.
 
 mod driver;
 mod link;
@@ -86,7 +86,7 @@ impl Membership {
         self.origin.as_ref().and_then(|origin| origin.ssh_port).unwrap_or(link::SSH_PORT)
     }
 
-    /// Returns the membership in a record, or `None` for a machine that rmachine created.
+    /// Returns the membership in a machine's record, or `None` unless the machine's driver is `pxe` or `joined`.
     pub fn of(record: &Record) -> Option<Self> {
         if ![PXE, JOINED].contains(&record.driver_name.as_str()) {
             return None;

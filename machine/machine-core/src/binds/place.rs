@@ -15,7 +15,8 @@ const ENGINE_SOCKET: &str = "/var/run/docker.sock";
 /// The maximum number of symbolic links to follow, as in Linux.
 const MAX_LINKS: usize = 40;
 
-/// The paths that, with everything below them except `USER_TREES`, belong to the system that runs the containers.
+/// The paths that belong to the machine that runs the containers. Everything below these paths belongs to the machine
+/// too, except for `USER_TREES`.
 const MACHINE_TREES: &[&str] = &[
     "/boot",
     "/dev",
@@ -41,8 +42,8 @@ const MACHINE_TREES: &[&str] = &[
 const RELOCATED: &str = "/mnt/workstation";
 /// The directories inside the machine's trees that hold the user's own files.
 const USER_TREES: &[&str] = &["/run/media", "/run/user"];
-/// The directories that refer to the machine when bound as a whole. A path below them refers to the workstation if it
-/// exists there or belongs to the user.
+/// System directories. A bind of exactly such a directory refers to the machine. A bind of a path below it refers to
+/// the workstation if that path exists there, or if the path's nearest existing ancestor belongs to the user.
 const SYSTEM: &[&str] = &["/etc", "/lib", "/usr", "/var", "/var/lib", "/var/log"];
 
 /// The type of file at a workstation path.

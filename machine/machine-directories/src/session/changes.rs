@@ -259,7 +259,7 @@ impl Session {
         }
     }
 
-    /// Has the kernel fetch a node's attributes again.
+    /// Makes the machine's kernel fetch a node's attributes again.
     pub(super) fn refresh(&mut self, id: u64) {
         self.of_node(id, What::Refresh);
     }

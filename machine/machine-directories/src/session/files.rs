@@ -27,7 +27,7 @@ const RETRY: Duration = Duration::from_secs(2);
 
 /// The kernel's flag `FUSE_OPEN_KILL_SUIDGID`.
 const OPEN_DROPS_PRIVILEGES: u32 = 1;
-/// The kernel's flags `FUSE_WRITE_CACHE` and `FUSE_WRITE_KILL_SUIDGID`.
+/// The kernel's flag `FUSE_WRITE_CACHE`. The next constant is `FUSE_WRITE_KILL_SUIDGID`.
 const WRITE_OF_MAPPING: u32 = 1;
 const WRITE_DROPS_PRIVILEGES: u32 = 1 << 2;
 

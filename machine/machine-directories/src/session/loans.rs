@@ -111,7 +111,7 @@ impl Loans {
 mod tests {
     use super::*;
 
-    /// The owner, the mode and whether they are cached, for a file of uid 1000.
+    /// Returns the owner and the mode that `caller` sees for a file of uid 1000, and whether the kernel may cache them.
     fn shown(loans: &mut Loans, caller: Caller, is_getattr: bool, mode: u32) -> (u32, u32, bool) {
         let mut stat = Stat { uid: 1000, mode, ..Stat::default() };
         let mut validity = Validity { name: 9, attributes: 9 };

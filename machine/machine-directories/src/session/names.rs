@@ -28,7 +28,7 @@ const MAX_KEPT_FILES: usize = 64;
 const SET_GID: u32 = 0o2000;
 
 impl Session {
-    /// Whether a node is the root above the shares.
+    /// Whether a node is the virtiofs root directory, which contains the shares.
     fn is_top(&self, id: u64) -> bool {
         id == ROOT && !self.is_serial()
     }
@@ -80,7 +80,8 @@ impl Session {
         Ok(id)
     }
 
-    /// Replies with a node of the mirror, whether or not it still has its name.
+    /// Replies with a node that the machine's kernel already knows, even if the file no longer has that name on the
+    /// workstation.
     pub(super) fn known_entry(&mut self, id: u64, reply: &mut Reply) -> Outcome {
         let current = self.current(id, self.tree.resolve(id).ok().as_ref())?;
         let (stat, validity) = self.for_caller(id, false, current);
@@ -101,7 +102,8 @@ impl Session {
         Ok(Done::Answered)
     }
 
-    /// The directory in which the machine is about to change a name.
+    /// Records that the machine is about to change the entry `name` of the directory `parent`. Returns the directory
+    /// and the entry.
     pub(super) fn change_in(&mut self, parent: u64, name: &OsStr) -> Result<(Object, Name), Errno> {
         let dir = self.tree.dir(parent)?.writable()?;
         dir.path_of(name)?;

@@ -1,9 +1,10 @@
-//! Hands changes to the machine's replaying thread, and answers its system calls (see `hostos_api::changes`).
+//! Hands changes to the machine's replaying thread, and answers that thread's system calls (see `hostos_api::changes`).
 //!
-//! The replaying thread sees the mirror, and its calls change only the mirror. A phantom node stands in for a file that
-//! the mirror lacks, such as an editor's deleted temporary file. Other threads always see the real files, so the kernel
-//! may learn of a change before its replay. Such a replay is refused if it would harm a correct entry. The names of a
-//! skipped replay are looked up again, so an event may be lost, but the cache stays correct.
+//! The replaying thread sees the server's mirror of the kernel's cache, and its calls change only that mirror. A
+//! phantom node stands in for a file that the mirror lacks, such as an editor's deleted temporary file. Other threads
+//! always see the real files, so the kernel may learn of a change before the change is replayed. The replay is then
+//! refused if it would harm a cache entry that is already correct. When a replay is skipped, the affected names are
+//! looked up again. An event may therefore be lost, but the cache stays correct.
 
 use std::path::PathBuf;
 

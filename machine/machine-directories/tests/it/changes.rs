@@ -44,7 +44,8 @@ END"#;
     assert_eq!([content[0], content[50], content[100]], *b"mah");
 }
 
-/// The kinds and names of the events that `change` causes for watches on a directory, a file and a subdirectory.
+/// Watches a directory, a file and a subdirectory with inotify, runs `change`, and returns the kinds and names of the
+/// resulting events.
 fn events(dir: &Path, change: impl FnOnce()) -> Vec<String> {
     let inotify = Inotify::init(InitFlags::IN_NONBLOCK | InitFlags::IN_CLOEXEC).expect("inotify");
     let reads = AddWatchFlags::IN_OPEN | AddWatchFlags::IN_ACCESS | AddWatchFlags::IN_CLOSE_NOWRITE;

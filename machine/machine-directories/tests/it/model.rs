@@ -132,8 +132,8 @@ fn seeds() -> Range<u64> {
     0..std::env::var("SHARE_SEEDS").map_or(3, |count| count.parse().expect("a number"))
 }
 
-/// Makes the machine look up a hard link that the workstation created. Otherwise the machine would not notice the link
-/// under the file's other names, for which creating a link causes no event.
+/// Makes the machine look up a hard link that the workstation created. Creating a link causes no event for the file's
+/// other names, so the machine would otherwise not notice the change under those names.
 fn show_link(dir: &Mounted, there: &Path, (path, op): &(PathBuf, Op)) {
     if matches!(op, Op::Link(_)) {
         dir.settle();

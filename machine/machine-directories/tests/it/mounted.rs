@@ -47,7 +47,7 @@ pub(crate) struct Mounted {
     pub(crate) server: Option<Server>,
     /// The changed paths that the machine is notified of over a serial port, relative to the directory.
     pub(crate) changes: Option<Receiver<String>>,
-    /// Requests that a program had to wait for.
+    /// The number of requests that a program had to wait for.
     pub(crate) round_trips: Arc<AtomicUsize>,
     _dir: TempDir,
 }
@@ -136,7 +136,7 @@ impl Mounted {
         assert!(self.server.as_ref().expect("virtiofs").settle(Duration::from_secs(30)), "not replayed");
     }
 
-    /// A new directory beside the others.
+    /// Creates a directory next to the shared directory on the workstation, and returns its path.
     pub(crate) fn beside(&self, name: &str) -> PathBuf {
         sh(&self.here, &format!("mkdir ../{name}"));
         self.here.with_file_name(name)

@@ -43,8 +43,8 @@ pub struct Request {
     pub mirror: Option<String>,
     /// The requested pod network. It defaults to the cluster's current network, or else to the built-in network.
     pub network: Option<Network>,
-    /// Extra flags, as `PROGRAM=--FLAG`. Together they replace that program's current flags, and `PROGRAM=` clears
-    /// them.
+    /// Extra flags, as `PROGRAM=--FLAG`. The flags given for a program replace all of that program's current flags, and
+    /// `PROGRAM=` clears them.
     pub flags: Vec<String>,
 }
 

@@ -41,7 +41,7 @@ fn guests(host: Arch) -> [Guest; 2] {
 
 impl Guest {
     /// Returns the emulator's path on the host. The name's suffix `-binfmt-P` tells Debian's QEMU that the kernel
-    /// passes the original `argv[0]`. This way of signalling it works with any kernel version.
+    /// passes the original `argv[0]`. Using the suffix for this purpose works with any kernel version.
     fn path(&self) -> String {
         format!("{DIRECTORY}/{}-binfmt-P", self.name)
     }

@@ -8,7 +8,7 @@ use super::{BootServer, UNREADABLE, now};
 use crate::{Answer, Known, install};
 
 impl BootServer {
-    /// Records the report of the machine that booted with this secret.
+    /// Records that a machine has finished its installation. `secret` is the secret that the machine booted with.
     pub(super) fn installed(&self, secret: &str) -> Answer {
         let recorded = self.update(|inventory| {
             let known = inventory.booted_with(secret)?;

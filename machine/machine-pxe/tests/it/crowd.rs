@@ -85,7 +85,8 @@ impl Host for OpenCluster {
     }
 }
 
-/// Creates a directory that holds a release, and an iPXE loader where a storage path would have it.
+/// Creates a directory that holds a release. The directory also has an iPXE loader in `ipxe/`, so that it can serve as
+/// a storage path.
 fn files() -> tempfile::TempDir {
     let dir = tempfile::tempdir().unwrap();
     fs::create_dir(dir.path().join("ipxe")).unwrap();

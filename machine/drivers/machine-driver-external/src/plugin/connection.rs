@@ -99,7 +99,8 @@ impl<'a> Connection<'a> {
         Err(self.process.timed_out(method, limit))
     }
 
-    /// Converts a plugin's error text, which includes a stack trace after a panic.
+    /// Converts a plugin's error text into a `DriverError`. The first line becomes the message. The next few lines,
+    /// which hold a stack trace after a panic, become the evidence.
     pub(super) fn rejection(&self, method: &str, text: &str) -> DriverError {
         let mut lines = text.lines();
         DriverError::failed(format!(

@@ -25,7 +25,7 @@ pub(super) struct Plugin {
     pub(super) program: Program,
     /// The argument of `SetConfigFromFlags`, during a create.
     pub(super) flags: Value,
-    /// The state in the record of a machine that docker-machine created.
+    /// If docker-machine created the machine, the plugin state that is stored in the machine's record.
     pub(super) adopted: Option<PluginState>,
 }
 

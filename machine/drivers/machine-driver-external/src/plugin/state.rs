@@ -1,5 +1,6 @@
-//! A plugin's own state, which holds its credentials and the only reference to what it has created.
-//! It is read while the plugin's `Create` runs, because a crash would lose that reference.
+//! Stores a plugin's own state, which holds its credentials and the only reference to the resources that it has
+//! created. The state is fetched while the plugin's `Create` is still running, so that a crash does not lose that
+//! reference.
 
 use std::path::Path;
 

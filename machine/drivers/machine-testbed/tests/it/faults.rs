@@ -37,7 +37,8 @@ pub(crate) fn assert_one_of_each<S: Service>(mock: &Mock<S>) {
     );
 }
 
-/// Runs a machine's life cycle. Returns the requests, and how many of them belong to the create.
+/// Runs a machine's life cycle. Returns one entry for each request, which says whether that request may change the
+/// provider's state. Also returns how many requests were sent to create the machine.
 fn life<S: Service>(kind: &dyn DriverKind, fault: Option<(Fault, usize)>) -> (Vec<bool>, usize) {
     println!("{fault:?}");
     let mock = Mock::<S>::start();
@@ -100,8 +101,8 @@ fn aborted_creates<K: DriverKind, S: Service>(kind: fn(Timing) -> K) {
     }
 }
 
-/// Checks that a finished or interrupted `create` is neither removed nor resumed in another account, which a second
-/// mock represents.
+/// Checks that the driver refuses to remove a machine, or to resume its interrupted `create`, in a different account. A
+/// second mock represents that account.
 fn another_account<K: DriverKind, S: Service>(kind: fn(Timing) -> K) {
     let kind = kind(QUICK);
     let mock = Mock::<S>::start();

@@ -31,7 +31,7 @@ fn first_of_cluster() -> Fixture {
     fixture
 }
 
-/// Checks and launches a machine with further flags.
+/// Runs the driver's checks and launches a machine. `flags` are added to the mock's own flags.
 fn create<S: Service>(
     kind: &dyn DriverKind,
     mock: &Mock<S>,

@@ -29,8 +29,8 @@ impl<R: Read> Decoder<R> {
         self.top_level(id, 0)
     }
 
-    /// Reads the definitions that precede a type id. Inside an interface value, a definition ends the message, and the
-    /// value continues in the next one.
+    /// Reads the next type id, and stores any type definitions that precede it. Inside an interface value, a definition
+    /// ends the message, and the value continues in the next message.
     fn type_id(&mut self) -> Result<i64> {
         loop {
             if self.message.is_empty() {

@@ -78,13 +78,13 @@ impl Value {
         found.unwrap_or(&Self::Nil)
     }
 
-    /// The string, or Go's zero value.
+    /// Returns the string, or an empty string if the value is not a string.
     #[must_use]
     pub fn text(&self) -> &str {
         if let Self::String(text) = self { text } else { "" }
     }
 
-    /// The number, or Go's zero value.
+    /// Returns the number, or 0 if the value is not a number.
     #[must_use]
     pub fn number(&self) -> i64 {
         match *self {
@@ -94,7 +94,7 @@ impl Value {
         }
     }
 
-    /// The elements, or Go's zero value.
+    /// Returns the list's elements, or an empty slice if the value is not a list.
     #[must_use]
     pub fn items(&self) -> &[Self] {
         if let Self::List(items) = self { items } else { &[] }
