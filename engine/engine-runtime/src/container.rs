@@ -229,7 +229,7 @@ impl Container {
         self.inner.cgroup.pids()
     }
 
-    /// Kills everything in the container's cgroup, whatever its parent is.
+    /// Kills every process in the container's cgroup, regardless of which process started it.
     pub fn kill_all(&self) -> Result<(), RuntimeError> {
         self.inner.cgroup.kill_all()
     }

@@ -14,12 +14,12 @@
 //! for id in runtime.list()? { match runtime.adopt(&id).await? { Adopted::Running(c) => .., Adopted::Prepared(c) => .., Adopted::Exited(exit) => .. } }
 //! ```
 //!
-//! `Container` is cheap to clone: `id pid started_at prepare/start/attach/exec/resize/kill/
-//! pause/unpause/update/stats/pids/wait/root`. `root()` (running) and
-//! `mount_root(&Rootfs, &[Mount])` (stopped) give a [`SafeRoot`]: every path of
-//! `docker cp` is opened through it, so that no symlink leads outside.
-//! It does not know images, networks (a network namespace is a path in the
-//! spec) or the API.
+//! A `Container` is the handle through which a container is controlled and inspected, and is cheap to clone. A
+//! container's files are accessed through a [`SafeRoot`], which `Container::root` returns for a running container and
+//! `mount_root` returns for a stopped container. `docker cp` opens every path through a `SafeRoot`, so that no symbolic
+//! link can lead outside the container.
+//!
+//! This crate knows nothing about images, networks or the API. A network namespace is just a path in the spec.
 
 mod cgroup;
 mod channel;

@@ -238,7 +238,7 @@ impl Runtime {
         }
     }
 
-    /// Returns the shim's record of the start of a container's program.
+    /// Returns the record that the shim wrote when the container's program started.
     #[must_use]
     pub fn started(&self, id: &str) -> Option<Started> {
         serde_json::from_slice(&std::fs::read(self.state(id).join(STARTED_FILE)).ok()?).ok()

@@ -30,7 +30,8 @@ pub(crate) struct Spawner {
 }
 
 impl Spawner {
-    /// Starts the spawner thread. `mount_point` may be any directory.
+    /// Starts the spawner thread. `mount_point` is needed only to create the empty mount namespace for containers, and
+    /// may be any directory.
     pub(crate) fn start(program: &Path, mount_point: &Path) -> io::Result<Self> {
         let stdout = empty_namespace::create(mount_point).or_else(|error| {
             tracing::debug!(%error, "containers start from a copy of the host's mounts");

@@ -420,7 +420,8 @@ fn make_cwd(root: &SafeRoot, cwd: &str) -> Result<(), Failure> {
     }
 }
 
-/// Writes sysctls through the container's own procfs, whatever is mounted over it.
+/// Writes the spec's sysctls through `proc`, a handle to the container's own procfs. This works even if something has
+/// been mounted over `/proc`.
 pub(crate) fn set_sysctls(spec: &Spec, proc: &OwnedFd) -> Result<(), Failure> {
     for (key, value) in &spec.sysctl {
         let path = format!("sys/{}", sysctl_path(key));

@@ -42,7 +42,7 @@ impl SafeRoot {
         Self { dir, _namespace: Some(namespace) }
     }
 
-    /// Opens `path` following links inside the root. `flags` as for `open(2)`.
+    /// Opens `path`, resolving symbolic links inside the root. `flags` has the same meaning as in `open(2)`.
     pub fn open_file(&self, path: impl AsRef<Path>, flags: i32, mode: u32) -> io::Result<OwnedFd> {
         sys::openat2(self.dir.as_fd(), inside(path.as_ref()), flags, mode, INSIDE)
     }

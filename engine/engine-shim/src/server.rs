@@ -46,7 +46,7 @@ pub(crate) struct Server {
     signals: OwnedFd,
     started: bool,
     leave_service_at: Option<Instant>,
-    /// The time since which no engine has been connected to start the program.
+    /// The time at which the prepared container was left without a connected engine that could start it.
     unclaimed_since: Option<Instant>,
     /// The deadline for clients to finish, set once the container has exited.
     linger_until: Option<Instant>,

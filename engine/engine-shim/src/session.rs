@@ -206,7 +206,7 @@ impl Session {
     }
 
     /// Returns whether an output stream that has no data can be treated as finished. This is true once the process has
-    /// exited, or with a terminal, once [`TERMINAL_GRACE`] has passed since the exit.
+    /// exited. If the session has a terminal, [`TERMINAL_GRACE`] must also have passed since the exit.
     pub(crate) fn drained_when_empty(&self) -> bool {
         self.ended.is_some_and(|(_, at)| self.ends.master.is_none() || at.elapsed() > TERMINAL_GRACE)
     }

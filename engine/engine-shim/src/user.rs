@@ -19,7 +19,8 @@ pub fn owner(user: &str, passwd: &str, group: &str) -> Result<(u32, u32), String
 
 const LARGEST: u32 = i32::MAX as u32;
 
-/// Finds `user` (`""`, `name`, `uid`, each with an optional `:group`).
+/// Resolves `user` and its groups from the text of the passwd and group files. `user` is empty, a name or a UID,
+/// optionally followed by `:group`.
 pub(crate) fn resolve(
     user: &str,
     extra_groups: &[String],

@@ -48,8 +48,8 @@ impl Swarm {
         self.shut_down_within(Duration::ZERO).await;
     }
 
-    /// Stops fleetd and kvd, and allows the node's tasks the time `for_tasks` to stop. fleetd stops the tasks through
-    /// the engine's API, but leaves them running if no other node would replace them.
+    /// Stops fleetd and kvd. `for_tasks` is added to the stop timeout, to give the node's tasks time to stop. fleetd
+    /// stops the tasks through the engine's API, but leaves them running if no other node would replace them.
     pub async fn shut_down_within(&self, for_tasks: Duration) {
         self.closed.store(true, Ordering::Relaxed);
         // Never released: a request that is still in flight must not start fleetd again.

@@ -133,7 +133,7 @@ pub struct UserNamespace {
 pub struct Mounts {
     /// The size of `/dev/shm` in bytes. 0 means 64 MiB.
     pub shm_size: u64,
-    /// Mount this directory on `/dev/shm` instead of a tmpfs of its own (host ipc).
+    /// A directory to mount on `/dev/shm` instead of a new tmpfs (`--ipc=host`).
     pub shm_from: Option<PathBuf>,
     /// The mount namespace whose `/dev/shm` the container shares (`--ipc=container:`).
     pub shm_of: Option<PathBuf>,

@@ -2,7 +2,7 @@
 
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
-/// Resolves when the engine is to stop.
+/// The listeners for SIGTERM and SIGINT, which stop the engine.
 pub(crate) struct Stop {
     term: Signal,
     int: Signal,

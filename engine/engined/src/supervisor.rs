@@ -52,7 +52,7 @@ impl Socket {
     }
 }
 
-/// The sockets that are not served yet, by their descriptors' numbers.
+/// The sockets from the service manager that are not being served yet, each with its file descriptor number.
 #[derive(Debug, Default)]
 pub(crate) struct Sockets {
     by_fd: Vec<(i32, Socket)>,

@@ -9,7 +9,7 @@ use crate::cgroup::Cgroup;
 use crate::containers::Container;
 use crate::procfs;
 
-/// How many of a unit's first processes are searched for a docker client.
+/// The maximum number of a unit's processes to examine when looking for a docker client.
 const INSPECTED_PROCESSES: usize = 16;
 
 pub(crate) struct Unit {

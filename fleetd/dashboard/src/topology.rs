@@ -61,7 +61,7 @@ pub struct Machine {
 
 /// A cluster's store and fleet API.
 pub struct Cluster {
-    /// The cluster's name as `--cluster` accepts it, or empty on a member.
+    /// The cluster's name as `--cluster` accepts it, or empty if the dashboard runs on a cluster member.
     pub(crate) name: String,
     pub(crate) registry: Registry,
     pub(crate) fleet: Vec<Endpoint>,

@@ -130,7 +130,8 @@ fn weight_of_shares(shares: u64) -> u64 {
     }
 }
 
-/// Returns an error of cgroups-rs with the file's path and the kernel's reason.
+/// Converts an error from cgroups-rs into an error that gives the file's path and the kernel's reason. If the file does
+/// not exist, the error says instead that the controller is not enabled.
 pub(super) fn explain(dir: &Path, error: &Error) -> RuntimeError {
     let path = match error.kind() {
         ErrorKind::WriteFailed(file, _) | ErrorKind::ReadFailed(file) => dir.join(file),

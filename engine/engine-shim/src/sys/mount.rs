@@ -63,7 +63,7 @@ pub fn clone_tree_of(namespace: &Path, path: &str) -> io::Result<OwnedFd> {
     tree
 }
 
-/// Returns a detached copy of the mount at `path` (of `dir` itself when empty).
+/// Returns a detached copy of the mount at `path`. If `path` is empty, copies the mount at `dir` itself.
 pub fn clone_tree(dir: BorrowedFd<'_>, path: impl AsRef<Path>, recursive: bool) -> io::Result<OwnedFd> {
     let path = path.as_ref();
     let mut flags = OpenTreeFlags::OPEN_TREE_CLONE | OpenTreeFlags::OPEN_TREE_CLOEXEC;

@@ -8,7 +8,7 @@ use rustix::termios::Winsize;
 
 use super::{check, owned};
 
-/// Unlocks a terminal's master and opens its other side without a path.
+/// Unlocks a terminal and opens its slave directly through `master`, without looking up a path.
 pub fn open_terminal_peer(master: BorrowedFd<'_>) -> io::Result<OwnedFd> {
     let unlock: i32 = 0;
     // SAFETY: TIOCSPTLCK reads one int; TIOCGPTPEER takes flags.

@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 
 use super::call::{ApiError, ApiResult, Call};
 
-/// The filters on fields of a record.
+/// The fields of a build cache record that a filter can match.
 const FIELDS: [&str; 8] = ["id", "type", "description", "inuse", "mutable", "immutable", "shared", "private"];
 
 pub(super) async fn prune(_: &Daemon, call: &mut Call<'_>) -> ApiResult {

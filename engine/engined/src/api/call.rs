@@ -12,7 +12,8 @@ use serde::de::DeserializeOwned;
 
 use super::{Api, golang};
 
-/// The largest JSON body; containers with long environments fit many times over.
+/// The maximum size of a JSON request body, in bytes. It is many times larger than a request for a container with a
+/// large environment.
 const JSON_LIMIT: usize = 8 << 20;
 
 /// Why a call failed.
@@ -99,7 +100,8 @@ impl Call<'_> {
         }
     }
 
-    /// Parses a query parameter that holds a platform as JSON, the format that the endpoints for stored images use.
+    /// Parses a query parameter that holds a platform as JSON. The endpoints for stored images take their platform in
+    /// this format.
     pub(crate) fn platform(&self, key: &str) -> Result<Option<engine_image::Platform>, ApiError> {
         let parse = |text| {
             serde_json::from_str(text).map_err(|e| ApiError::bad(format!("failed to parse platform: {e}")))

@@ -102,7 +102,7 @@ pub(super) async fn logs(d: &Arc<Daemon>, call: &mut Call<'_>, id: &str) -> ApiR
     Ok(reply.end().await?)
 }
 
-/// Sends the existing log, for an attach with `logs`.
+/// Sends the container's existing log to a client that attaches with the `logs` parameter.
 pub(super) async fn replay(
     container: &Container,
     writer: &mut engine_http::BoxWrite,

@@ -25,8 +25,8 @@ const MULTIPLEXED: &str = "application/vnd.docker.multiplexed-stream";
 const EXIT_RECORD: Duration = Duration::from_secs(2);
 /// How long a client may keep sending input after its stream has ended.
 const LATE_INPUT: Duration = Duration::from_secs(60);
-/// While remaining input is drained after the output has ended, the client is assumed to have stopped sending after
-/// this long without data.
+/// How long a client may be silent before it is assumed to have finished sending. This applies after the output has
+/// ended, while the remaining input is being drained.
 const SILENCE: Duration = Duration::from_millis(500);
 
 /// The options for relaying between a client and a program.

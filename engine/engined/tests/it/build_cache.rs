@@ -13,7 +13,7 @@ use crate::registries::Registry;
 /// A command that prints a unique line beginning with `ran` each time that its step runs.
 const MARK: &str = "echo ran-$(cat /proc/sys/kernel/random/uuid)";
 
-/// An engine and a context.
+/// A fixture with an engine and a build context directory.
 struct Project {
     workstation: Workstation,
     context: PathBuf,
@@ -157,7 +157,8 @@ fn a_pushed_image_is_the_cache_of_a_fresh_machine() {
     assert_eq!(project.run("docker run --rm app"), "b");
 }
 
-/// Set `BUILD_ROUNDS` and `BUILD_SEED` to test another sequence of edits.
+/// Tests that cached and uncached builds give the same result after random edits. Set `BUILD_ROUNDS` and `BUILD_SEED`
+/// to test another sequence of edits.
 #[test]
 fn cached_builds_equal_uncached_ones_under_random_edits() {
     const STEPS: [&str; 12] = [

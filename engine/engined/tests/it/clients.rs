@@ -82,7 +82,7 @@ fn hostile_archives_stay_inside() {
     run_suite("test_attacks");
 }
 
-/// docker-compose in a project's directory.
+/// A fixture that runs docker-compose in a project's directory.
 struct Project<'a> {
     engine: &'a Engine,
     packages: PathBuf,

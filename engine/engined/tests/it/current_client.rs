@@ -7,7 +7,7 @@ use std::process::Command;
 
 use crate::engine::{self, Engine};
 
-/// Defines `until_true COMMAND…`, which polls for a minute.
+/// Shell code that defines `until_true COMMAND…`, which retries a command for up to a minute until it succeeds.
 const PRELUDE: &str = "until_true() { for _ in $(seq 600); do \"$@\" >/dev/null 2>&1 && return; sleep 0.1; done; \
     echo \"never true: $*\" >&2; return 1; }";
 

@@ -60,7 +60,7 @@ impl Engine {
         Engine::start_in(tempfile::tempdir()?, program, flags, settings)
     }
 
-    /// Starts `program` in a given directory, whose `root` may be an existing data root.
+    /// Starts `program` in the directory `dir`. The subdirectory `root` may already hold a data root.
     pub(crate) fn start_in(
         dir: tempfile::TempDir,
         program: &Path,

@@ -27,7 +27,8 @@ const SUITES: Transcript = Transcript { script: "suites", expected: "suites.expe
 const LIVES: Transcript = Transcript { script: "lives", expected: "lives.expected", ours: "lives.ours" };
 /// The transcript of Dockerfiles and contexts.
 const BUILDS: Transcript = Transcript { script: "builds", expected: "builds.expected", ours: "builds.ours" };
-/// The transcript of starts and exec sessions with unusual images, mounts, devices and users that runc accepts.
+/// The transcript of container starts and exec sessions that use unusual images, mounts, devices and users. runc
+/// accepts these cases.
 const STARTS: Transcript = Transcript { script: "starts", expected: "starts.expected", ours: "starts.ours" };
 /// The transcript of raw API requests, sent without a client.
 const WIRE: Transcript = Transcript { script: "wire", expected: "wire.expected", ours: "wire.ours" };

@@ -170,7 +170,8 @@ fn a_kill_during_connect_or_disconnect_leaves_record_and_interfaces_alike() {
     }
 }
 
-/// The test makes a write fail by putting a directory at the file's path.
+/// Tests that a failed `network connect` or `disconnect` does not delete an interface that the user created. To cause
+/// the failure, the test puts a directory where the engine needs to write a file.
 #[test]
 fn a_network_change_that_fails_costs_no_interface_of_the_user() {
     let Some(mut engine) = set_up(&["busybox", "nsenter"]) else { return };

@@ -11,7 +11,7 @@ use crate::registries::Registry;
 const HUB: &str = "registry-1.docker.io";
 const MIRROR: u16 = 5001;
 
-/// An engine, its hub, and a mirror of the hub.
+/// A fixture with an engine, a registry that poses as Docker Hub, and a mirror of that registry.
 struct World {
     engine: Engine,
     hub: Registry,

@@ -12,7 +12,7 @@ use test_kit::released;
 use crate::current_client::Workstation;
 use crate::engine::{self, Engine};
 
-/// The digest prefix of the recorded busybox.
+/// The digest prefix of the busybox binary that was used when the expected results were recorded.
 const RECORDED_BUSYBOX: &str = "3d9f2889d6782537";
 
 #[test]

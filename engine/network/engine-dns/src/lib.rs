@@ -18,5 +18,5 @@ pub use entry::{Client, Entry, Record, Zone};
 pub use process::run;
 pub use resolver::Resolver;
 
-/// The name under which the engine's executable must call [`run`].
+/// The resolver's program name. When the engine's executable is invoked under this name, it must call [`run`].
 pub const PROGRAM: &str = "engine-dns";

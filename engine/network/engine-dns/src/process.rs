@@ -162,7 +162,7 @@ fn lock(directory: &Mutex<Directory>) -> MutexGuard<'_, Directory> {
     directory.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// The directory as one container sees it.
+/// One container's view of the DNS entries in the `Directory`.
 struct View {
     directory: Arc<Mutex<Directory>>,
     key: String,

@@ -71,8 +71,8 @@ fn read(path: Option<&str>) -> io::Result<String> {
     Ok(text_input::decode(&bytes).unwrap_or_else(|_| String::from_utf8_lossy(&bytes)).into_owned())
 }
 
-/// Resolves an alternative name such as `ens3` to `eth0`, the only name that rules see. Unknown names are kept, since
-/// the interface may be created later.
+/// Resolves an interface's alternative name, such as `ens3`, to its primary name, such as `eth0`, because firewall
+/// rules match only primary names. Unknown names are kept, since the interface may be created later.
 fn kernel_name(name: &str) -> String {
     match if_nametoindex(name).and_then(if_indextoname) {
         Ok(found) if !found.is_empty() => found.to_string_lossy().into_owned(),

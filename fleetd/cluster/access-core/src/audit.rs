@@ -78,8 +78,8 @@ pub struct Queue {
 }
 
 impl Queue {
-    /// Queues an entry. Returns false if it records a denied request and its user has exceeded the rate limit. A full
-    /// queue keeps its older entries.
+    /// Queues an entry. Returns false if the entry records a denied request from a user who has exceeded the rate
+    /// limit. If the queue is full, the new entry is dropped.
     pub fn push(&mut self, mut entry: Entry) -> bool {
         if entry.time / MINUTE != self.minute {
             self.minute = entry.time / MINUTE;

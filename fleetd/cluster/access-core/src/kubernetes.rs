@@ -59,7 +59,8 @@ pub fn check_namespace(name: &str, namespace: &Value) -> Result<(), String> {
     ))
 }
 
-/// Returns the path and object of each binding that grants rights to readers, or to deployers in a namespace.
+/// Returns the RBAC objects that grant readers their rights, each with its API path. If `namespace` is given, the
+/// result also includes the binding for the deployers in that namespace.
 pub fn bindings(namespace: Option<&str>) -> Vec<(String, Value)> {
     const NODES: &str = "rmachine:view-nodes";
     let object = |scope: &str, kind: &str, name: &str, mut fields: Value| {

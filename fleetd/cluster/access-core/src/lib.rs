@@ -10,7 +10,7 @@
 //! | [`table`] | which role a request needs |
 //! | [`deploy`] | which services and networks have access to a host |
 //! | [`images`] | which images run with access to a host |
-//! | [`kubernetes`] | what each role is there |
+//! | [`kubernetes`] | which Kubernetes permissions each role has |
 //! | [`redact`] | what is hidden in an engine's answers |
 //! | [`users`] | who is a user, also after a restore |
 //! | [`ssh`] | the administrators' lines of `authorized_keys` |

@@ -18,7 +18,7 @@ pub enum Api {
     Docker,
     /// All other routes on fleetd's port. A path without a leading slash is relative to `/fleet/v1/`.
     Fleet,
-    /// The store's client port, by the paths of its JSON gateway.
+    /// The store's client port. Its requests are identified by their paths in the store's JSON gateway.
     Store,
     /// The port between the store's members.
     Peers,
@@ -55,12 +55,13 @@ pub struct Row {
     /// Whether the cluster's creator may send these requests, using the keys in the storage path from which the cluster
     /// was created.
     pub is_open_to_creator: bool,
-    /// Whether a worker may send these requests with its machine certificate. For requests that concern a particular
-    /// machine, this refers to machines other than the worker itself.
+    /// Whether a worker may send these requests with its machine certificate. If the requests concern a particular
+    /// machine, the flag says whether a worker may send them about a machine other than itself.
     pub is_open_to_workers: bool,
     /// The description of the row in the manual.
     pub summary: &'static str,
-    /// Each method is followed by its paths. `*` stands for one segment, and `**` for one or more.
+    /// The row's routes, written as each method followed by its paths. In a path, `*` stands for one segment, and `**`
+    /// for one or more segments.
     routes: &'static str,
 }
 

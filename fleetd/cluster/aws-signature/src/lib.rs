@@ -57,7 +57,7 @@ pub fn default_endpoint(service: &str, region: &str) -> String {
 mod tests {
     use super::*;
 
-    /// `get-vanilla` and `post-x-www-form-urlencoded` of AWS's test suite.
+    /// Checks the signatures of the cases `get-vanilla` and `post-x-www-form-urlencoded` from AWS's test suite.
     #[test]
     fn signatures_equal_the_published_ones() {
         let secret = "wJalrXUtnFEMI/K7MDENG+bPxRfiCYEXAMPLEKEY";

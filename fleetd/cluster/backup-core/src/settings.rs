@@ -73,7 +73,7 @@ impl Settings {
 }
 
 impl Upload {
-    /// Fails for an invalid bucket, and for a recipient that does not look like a public key.
+    /// Creates the upload settings. Fails if `bucket` is invalid, or if `recipient` does not look like a public key.
     pub fn new(bucket: Bucket, recipient: &str) -> Result<Self, String> {
         let upload = Self { bucket, recipient: recipient.to_owned() };
         upload.check()?;
@@ -92,7 +92,8 @@ impl Upload {
 }
 
 impl Bucket {
-    /// Returns the settings for a bucket at AWS in the region `us-east-1`, which most other S3 providers accept too.
+    /// Returns the settings for a bucket at AWS in the region `us-east-1`. Most other S3 providers also accept that
+    /// region name.
     #[must_use]
     pub fn new(location: Location, access_key_id: String, secret_access_key: String) -> Self {
         Self { location, endpoint: None, region: "us-east-1".into(), access_key_id, secret_access_key }

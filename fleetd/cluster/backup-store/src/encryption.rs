@@ -40,7 +40,7 @@ pub fn generate() -> (String, String) {
     (format!("# public key: {recipient}\n{}\n", identity.to_string().expose_secret()), recipient)
 }
 
-/// Fails for a mistyped public key.
+/// Checks that `recipient` is a valid age public key, which catches typing mistakes.
 pub fn check_recipient(recipient: &str) -> Result<()> {
     parse_recipient(recipient).map(drop)
 }

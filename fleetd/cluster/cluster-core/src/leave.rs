@@ -25,7 +25,7 @@ pub fn objection(kind: Kind, role: Role, managers: usize) -> Option<String> {
 pub enum Notice {
     Accepted,
     Failed {
-        /// The number of other managers according to a quorum read just before the request, or 0 if the read got no
+        /// The number of other managers, as read with a quorum just before the request. It is 0 if that read got no
         /// response.
         other_managers: usize,
     },

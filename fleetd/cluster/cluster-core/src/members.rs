@@ -112,7 +112,8 @@ fn nowhere(id: u64) -> String {
     format!("unixs://address-unknown-{id:x}:0")
 }
 
-/// Adds a node without data, in place of any former member at its URL.
+/// Plans the addition of a node that has no store data yet. The node joins as a learner, and replaces any former member
+/// at its URL.
 #[must_use]
 pub fn add_node(members: &[Member], url: &str) -> Vec<Change> {
     let former = members.iter().filter(|it| it.is_at(url)).map(|it| Change::Remove(it.id));

@@ -15,7 +15,8 @@ use crate::{Kind, Role};
 pub enum Step {
     /// Repair what would keep the node from reaching the store, such as a manager's expired certificate.
     Revive,
-    /// Once after each start: create the swarm's record if it is missing, and list this manager.
+    /// Create the swarm's record if it is missing, and add this manager to the list of managers. This is done once
+    /// after each start.
     Prepare,
     /// Read the key that locks a manager's credentials.
     FollowLock,
@@ -45,7 +46,7 @@ pub enum Step {
     FollowRevocations,
     /// Report which roots the node trusts.
     Report,
-    /// List the node as a manager.
+    /// Add the node to the list of managers.
     Enlist,
     /// Add the node's member to the store.
     AddLearner,

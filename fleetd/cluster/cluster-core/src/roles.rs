@@ -10,7 +10,7 @@ use crate::quorum::is_majority;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Step {
-    /// If the node is listed, remove its member from the store.
+    /// If the node is in the list of managers, remove its member from the store.
     RemoveMember,
     /// Remove the node from the list of managers, but only if it was already listed when [`Step::RemoveMember`] ran.
     Unlist,
@@ -24,7 +24,7 @@ pub enum Step {
     Revoke,
     /// Stop waiting for the node's heartbeat.
     MarkDown,
-    /// Delete the node's listing, assigned role and report.
+    /// Delete the node's entry in the list of managers, its assigned role and its trust report.
     Forget,
 }
 

@@ -28,7 +28,7 @@ use serde::{Deserialize, Serialize};
 pub enum Managers {
     /// The machines at these addresses.
     Listed(Vec<Ipv4Addr>),
-    /// The given number of machines that arrive first.
+    /// The first machines to arrive, up to this number.
     First(usize),
 }
 

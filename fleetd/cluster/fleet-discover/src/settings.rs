@@ -21,7 +21,7 @@ pub struct Settings {
     pub cluster: String,
     /// The secret of the cluster's worker token.
     pub secret: [u8; 16],
-    /// Seconds since 1970 after which the secret is refused.
+    /// The time at which the secret expires, in seconds since 1970.
     pub expires: i64,
     /// How many managers a new cluster gets. Without a token, the managers are the first entries of `addresses`.
     pub managers: usize,

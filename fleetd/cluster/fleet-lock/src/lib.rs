@@ -2,10 +2,11 @@
 //! protocol, and the update state that machines share. [`hostos_api::update`] lists the routes, and fleetd accepts and
 //! authenticates the connections.
 //!
-//! A client repeats `pre-reboot` until it gets 200, restarts, and repeats `steady-state` until it gets 200. For a
-//! machine of the cluster the first also checks the store's quorum and drains the machine; the second ends the drain
-//! and waits for its units. Both wait for its swarm tasks and its [`kubernetes`] node too.
-//! A lock never expires: a machine that does not return must stop the others.
+//! A client repeats `pre-reboot` until it gets 200, restarts, and repeats `steady-state` until it gets 200. If the
+//! client is a machine of the cluster, `pre-reboot` also checks the store's quorum and drains the machine, and
+//! `steady-state` ends the drain and waits for the machine's units. Both requests also wait for the machine's swarm
+//! tasks and its [`kubernetes`] node. A lock never expires, because if one machine does not come back, the others must
+//! not go on restarting.
 //!
 //! | key | value |
 //! | --- | --- |
@@ -31,7 +32,7 @@ pub use hostos_api::update::PROTOCOL_HEADER;
 pub use routes::Request;
 pub use swarm::Slots;
 
-/// A stateless handler that answers requests from the store.
+/// A handler for lock and update requests. All of its persistent state is in the store.
 pub struct Coordinator<'a> {
     registry: &'a Registry,
     now: u64,
@@ -45,7 +46,8 @@ impl<'a> Coordinator<'a> {
         Self { registry, now, slots: Some(Slots::default()) }
     }
 
-    /// Makes the coordinator wait for swarm tasks too. If `slots` is `None`, no lock is granted or released.
+    /// Makes the coordinator wait for swarm tasks too. Pass `None` if the tasks could not be read. Clients can then
+    /// neither take nor release a lock.
     #[must_use]
     pub fn with_swarm(self, slots: Option<Slots>) -> Self {
         Self { slots, ..self }

@@ -25,8 +25,8 @@ pub const LIFETIME: Duration = Duration::from_secs(10);
 
 const HOLDER_INTERVAL: u64 = 2;
 const STANDBY_INTERVAL: u64 = 4;
-/// The number of ticks without a sign of the holder after which a manager probes the address. Witnesses are probed
-/// after the same number of ticks without contact.
+/// The number of ticks that a manager waits for a sign of the holder before it probes the address. A manager that has
+/// heard no peer or witness for this many ticks also probes the witnesses.
 const LATE: u64 = 5;
 /// The number of ticks without a sign of the holder after which the fittest manager claims the address.
 const VACANT: u64 = 10;
@@ -124,7 +124,8 @@ pub struct Election {
     /// The number of consecutive ticks for which this manager has had a reason to take over from the current holder.
     relieving: u64,
     announcing_since: u64,
-    /// The last user of the address that is not a manager, and when it was heard.
+    /// The most recent host, other than a manager, that was heard using the address, and the tick at which it was
+    /// heard.
     other_host: Option<(Mac, u64)>,
 }
 

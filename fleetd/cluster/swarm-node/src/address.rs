@@ -91,7 +91,7 @@ impl Addresses {
 pub(crate) struct Network {
     pub(crate) interface: String,
     pub(crate) address: Ipv4Addr,
-    /// The broadcast address. It is `None` for a single address and on the engine's default bridges.
+    /// The broadcast address. It is `None` for a /32 address and on the engine's default bridges.
     pub(crate) broadcast: Option<Ipv4Addr>,
 }
 

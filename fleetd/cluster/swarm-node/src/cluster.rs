@@ -51,7 +51,8 @@ impl Cluster {
         Ok(Some(record))
     }
 
-    /// Writes the record unless it has changed since its version; returns whether it did.
+    /// Writes `record`, unless the stored record has changed since the version that `record` carries. Returns whether
+    /// the record was written.
     pub async fn save(&self, record: &Record) -> Result<bool> {
         let unchanged = compare::modified_at(RECORD, record.swarm.version.index.try_into()?);
         let writes = [
@@ -71,7 +72,7 @@ impl Cluster {
         self.table(MANAGERS).await
     }
 
-    /// Lists a manager.
+    /// Adds a manager to the list of managers, or updates its address there.
     pub async fn add_manager(&self, machine: &str, address: SocketAddr) -> Result<()> {
         // A full store refuses even a write that changes nothing.
         if self.managers().await?.get(machine) == Some(&address) {

@@ -64,7 +64,7 @@ pub async fn choose_again(
     Some(next)
 }
 
-/// Records which of a node's addresses the host currently has.
+/// Records which of a node's `addresses` the host has. An address stays recorded even if the host has since lost it.
 pub fn note_local(record: &Path, addresses: &[IpAddr]) -> Result<()> {
     let host = own_addresses()?;
     let known = recorded(record);

@@ -112,7 +112,7 @@ pub(crate) fn write(path: &Path, text: &str) -> Result<()> {
 /// certificate.
 ///
 /// # Errors
-/// A member allows the deletion. A member that does not answer passes the check.
+/// Fails if a member allows the deletion. A member that does not answer passes the check.
 pub async fn verify(client: &Client, authority: &Authority) -> Result<()> {
     let tls = worker_tls(authority)?;
     for url in client.members().await?.into_iter().flat_map(|member| member.client_ur_ls) {

@@ -66,7 +66,8 @@ impl Credentials {
         }
     }
 
-    /// Signs a manager's next credentials for `names`, with the same lifetime. Returns `None` on a worker.
+    /// Signs a manager's next certificate for `names`, with the same lifetime as its current certificate. Returns
+    /// `None` on a worker.
     pub(crate) fn signed_for(&self, id: &str, names: &[String]) -> Result<Option<Self>> {
         let (MemberRole::Manager, Some(key)) = (self.role, &self.issuer_key) else { return Ok(None) };
         let (_, pem) = x509_parser::pem::parse_x509_pem(self.certificate.as_bytes())?;

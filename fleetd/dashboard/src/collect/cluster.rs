@@ -76,7 +76,8 @@ impl Collector {
         }
     }
 
-    /// Reads the whole registry, and returns when the watch cannot continue.
+    /// Reports a snapshot of the whole registry, and then watches the registry and reports each change. Returns when
+    /// the watch cannot continue.
     async fn watch_registry(
         &self,
         registry: &Registry,

@@ -75,7 +75,7 @@ pub(crate) struct Engine {
     /// The problem that the engine reports, in whole sentences.
     pub(crate) problem: String,
     pub(crate) containers: BTreeMap<String, Container>,
-    /// How the machine's published ports are reached, or `None` on a member.
+    /// How the machine's published ports are reached, or `None` if the dashboard runs on a cluster member.
     pub(crate) ports: Option<PortAccess>,
     pub(crate) swarm: Option<Swarm>,
     /// Whether the last read of the swarm failed, or `None` before the first read.

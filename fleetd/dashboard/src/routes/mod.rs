@@ -33,7 +33,7 @@ const MAX_REQUEST: usize = 2 << 20;
 #[derive(Clone, Copy, PartialEq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Access {
-    /// Read machines, units and the store's members, as every certificate of a cluster may.
+    /// The browser may read machines, units and the store's members. Every certificate of a cluster grants this access.
     Fleet,
     Read,
     Write,

@@ -209,7 +209,8 @@ impl Row {
 /// The state of the page as a whole.
 #[derive(Default, Serialize)]
 pub(crate) struct Summary {
-    /// The cluster's name. It is empty on a member, and `None` without a cluster.
+    /// The cluster's name, or `None` if there is no cluster. The name is empty if the dashboard runs on a cluster
+    /// member.
     pub(crate) cluster: Option<String>,
     pub(crate) notice: String,
     /// Whether every source has answered or failed. Until then, the page does not claim that all is well.

@@ -14,7 +14,8 @@ const MAX_PORTS: usize = 32;
 
 #[derive(Debug, PartialEq, Serialize)]
 pub(super) struct Port {
-    /// The address as `HOST:PORT`, or the machine's own port if it is unreachable from here.
+    /// The address at which the browser reaches the port, as `HOST:PORT`. If the browser cannot reach the port, this
+    /// field holds the machine's port and protocol instead, such as `53/udp`.
     pub(super) address: String,
     /// The container's port, as `80/tcp`.
     target: String,

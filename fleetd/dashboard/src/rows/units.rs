@@ -126,7 +126,7 @@ fn would_fit(
     fitting.take(MAX_NAMED).map(|id| causes::machine(id)).collect()
 }
 
-/// Returns the status of an unplaced unit, and the obstacles on the registered machines.
+/// Returns the status of an unplaced unit, and the obstacles that prevent its placement on the registered machines.
 fn unplaced(observed: &Observed, spec: &UnitSpec, explanations: &mut usize) -> (Status, Vec<Obstacle>) {
     if spec.target == TargetState::Inactive {
         return (Status::new(Health::Idle, "inactive"), Vec::new());

@@ -37,7 +37,7 @@ pub struct Scaler {
 /// The outcome of one round.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Decision {
-    /// The new number of instances and the reason, if it changes.
+    /// The new number of instances and the reason for the change, or `None` if the number stays the same.
     pub step: Option<(u32, String)>,
     /// The mean load per instance, as in `CPU 95%, memory 20 MiB`.
     pub usage: String,

@@ -30,7 +30,8 @@ impl Service {
         Self { scaler: Scaler::new(policy(settings).unwrap()), instances, room: u32::MAX, reading, decision }
     }
 
-    /// Simulates a second in which the instances together use `cores` cores and serve as many requests.
+    /// Simulates one second in which the instances together use `cores` CPU cores. Their request counters grow by the
+    /// same amount as their CPU seconds. Returns the number of instances after the round.
     fn round(&mut self, cores: f64) -> u32 {
         let used = self.reading.cpu_seconds.get_or_insert(0.0);
         *used += cores / f64::from(self.instances.min(self.room).max(1));

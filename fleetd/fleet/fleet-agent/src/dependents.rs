@@ -27,7 +27,7 @@ impl<'a> Dependents<'a> {
         Self::by_settings(&SETTINGS, &[("Install", "RequiredBy")], units)
     }
 
-    /// Reads the dependencies by which one start causes another.
+    /// Collects the dependencies through which starting one unit also starts another unit.
     pub fn pulling(units: impl IntoIterator<Item = (&'a UnitName, &'a UnitOptions)>) -> Self {
         Self::by_settings(&PULLING, &PULLED_BY, units)
     }
@@ -39,8 +39,8 @@ impl<'a> Dependents<'a> {
         Self::by_settings(&[&PULLING[..], &["After"]].concat(), &inverse, units)
     }
 
-    /// Collects the dependencies that the given `settings` declare, in which a unit names the units that it depends on.
-    /// `inverse` lists the sections and settings in which a unit instead names the units that depend on it.
+    /// Collects dependencies from the units' files. `settings` lists the settings that name a unit's dependencies.
+    /// `inverse` lists the settings, each with its section, that name a unit's dependents.
     fn by_settings(
         settings: &[&str],
         inverse: &[(&str, &str)],

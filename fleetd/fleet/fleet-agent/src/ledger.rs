@@ -26,7 +26,7 @@ pub struct Ledger {
     /// is leaving this machine, when the store no longer provides that unit's text.
     orders: BTreeMap<UnitName, Order>,
     revived: BTreeSet<UnitName>,
-    /// The instance of the unit manager that has the units.
+    /// The number that identifies the unit manager instance into which the units were loaded.
     manager: Option<u64>,
 }
 
@@ -215,7 +215,8 @@ impl Ledger {
         self.interrupted.contains_key(name)
     }
 
-    /// Records that `dependent` must start again. If `cause` is given, it starts after the next start of `cause`.
+    /// Records that `dependent` must start again. If `cause` is given, `dependent` starts after the next start of
+    /// `cause`.
     ///
     /// # Errors
     /// Fails if the file cannot be written.

@@ -74,7 +74,7 @@ pub trait UnitManager: Send {
         std::future::ready(Ok(Detail::default()))
     }
 
-    /// How often a service was restarted by its `Restart=` setting.
+    /// Returns how many times a service has been restarted because of its `Restart=` setting.
     fn restarts(&mut self, _name: &UnitName) -> impl Future<Output = Result<u32, ManagerError>> + Send {
         std::future::ready(Ok(0))
     }

@@ -25,7 +25,7 @@ pub(super) struct Objects {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Container {
     pub(super) name: String,
-    /// The image's ID, or its tag in a request.
+    /// The ID of the container's image. In a request, this field holds the image's tag instead.
     pub(super) image: String,
     pub(super) running: bool,
     pub(super) networks: BTreeSet<String>,

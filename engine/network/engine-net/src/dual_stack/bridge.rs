@@ -73,7 +73,7 @@ pub fn close_port(name: &str) -> Result<(), NetError> {
     Ok(route::set_down(&mut route::open()?, name)?)
 }
 
-/// The addresses of an existing bridge, for `-b`.
+/// Returns the addresses and prefix lengths of an existing bridge, for the engine's `-b` (`--bridge`) option.
 pub fn addresses(name: &str) -> Result<Vec<(IpAddr, u8)>, NetError> {
     let mut socket = route::open()?;
     let index = route::index_of(&mut socket, name)?.ok_or_else(|| NetError::NoBridge(name.to_owned()))?;

@@ -68,7 +68,7 @@ fn first_unused(sources: &[Source], used: &[Subnet], ipv6: bool) -> Result<Subne
 }
 
 impl Pool {
-    /// A pool with its first address as gateway, unless one is given.
+    /// Creates a pool. If `gateway` is `None`, the pool's first free address becomes the gateway.
     #[must_use]
     pub fn new(subnet: Subnet, gateway: Option<IpAddr>, range: Option<Subnet>) -> Self {
         let mut pool = Self { subnet, gateway, range, ..Self::default() };
@@ -78,8 +78,9 @@ impl Pool {
         pool
     }
 
-    /// Allocates `wanted` to `owner`, or else the lowest free address. A restarted container thus gets its old address
-    /// unless another has taken it.
+    /// Allocates the address `wanted` to `owner`, and fails if that address is unavailable. If `wanted` is `None`,
+    /// allocates the lowest free address. A restarted container therefore gets its old address back, unless that
+    /// address has been taken or a lower address has become free.
     pub fn allocate(&mut self, owner: &str, wanted: Option<IpAddr>) -> Result<IpAddr, NetError> {
         let address = match wanted {
             Some(address) if !self.subnet.contains(address) => {

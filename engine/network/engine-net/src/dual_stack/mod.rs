@@ -26,8 +26,8 @@
 //! ```
 //!
 //! Except for [`pods`], this module has no state: `engined` stores the values of [`model`] and passes them in. All
-//! calls except those of the resolver and the monitor block, for at most a millisecond (`disconnect` and bridge removal
-//! take longer). Host-side calls act in the network namespace of the calling thread.
+//! calls are blocking, except those of the resolver and the monitor. They take at most a millisecond, but `disconnect`
+//! and bridge removal take longer. Host-side calls act in the network namespace of the calling thread.
 
 pub mod bridge;
 pub mod conntrack;

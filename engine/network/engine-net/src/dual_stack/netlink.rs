@@ -344,7 +344,7 @@ pub(crate) fn attributes(mut bytes: &[u8]) -> impl Iterator<Item = (u16, &[u8])>
     })
 }
 
-/// Reads from a socket that was subscribed.
+/// Reads without blocking from a socket that `Socket::subscribe` returned.
 pub(crate) fn read_nonblocking(fd: &OwnedFd, buffer: &mut [u8]) -> io::Result<usize> {
     // SAFETY: pointer and length belong to `buffer`.
     let length = unsafe { libc::recv(fd.as_raw_fd(), buffer.as_mut_ptr().cast(), buffer.len(), 0) };

@@ -55,8 +55,8 @@ impl Ports {
         Self { allows_absent_addresses: true, ..Self::default() }
     }
 
-    /// Takes the first port of `range` that is free on all of `ips`; without a
-    /// range, any from the kernel's ephemeral range. Blocks for a moment if the only candidate has just been released.
+    /// Reserves the first port in `range` that is free on all of `ips`. If `range` is `None`, uses the kernel's
+    /// ephemeral port range. Blocks for a moment if the only candidate has just been released.
     pub fn reserve(
         &self,
         protocol: Protocol,

@@ -51,7 +51,8 @@ fn is_running(socket: &mut Socket, query: &mut Message) -> Result<bool, NetlinkE
     Ok(flags & libc::IFF_RUNNING != 0)
 }
 
-/// Whether an address has its local route, which is the last step of its setup.
+/// Returns whether the kernel has added the local route for `address`. Adding that route is the last step in setting up
+/// an address.
 fn is_local(socket: &mut Socket, address: Ipv6Addr) -> bool {
     // `struct rtmsg` begins with the family and the prefix length, and has the type at 7.
     let mut header = [0; 12];

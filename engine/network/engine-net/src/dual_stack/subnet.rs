@@ -91,7 +91,7 @@ impl Subnet {
             && Self::new(self.base, shorter).base == Self::new(other.base, shorter).base
     }
 
-    /// The address `offset` places after the network address.
+    /// Returns the network address plus `offset`, or `None` if the result is outside the subnet.
     #[must_use]
     pub fn nth(self, offset: u128) -> Option<IpAddr> {
         (offset < self.size()).then(|| from_number(number(self.base) + offset, self.base))

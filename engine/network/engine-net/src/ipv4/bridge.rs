@@ -18,7 +18,7 @@ pub fn remove(network: &Network) -> Result<(), NetError> {
     bridge::remove(&network.widen()).map_err(NetError::narrow)
 }
 
-/// The IPv4 addresses of an existing bridge, for `-b`.
+/// Returns the IPv4 addresses and prefix lengths of an existing bridge, for the engine's `-b` (`--bridge`) option.
 pub fn addresses(name: &str) -> Result<Vec<(Ipv4Addr, u8)>, NetError> {
     let all = bridge::addresses(name).map_err(NetError::narrow)?;
     Ok(all.into_iter().filter_map(|(address, prefix)| Some((v4(address)?, prefix))).collect())

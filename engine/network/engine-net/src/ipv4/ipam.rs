@@ -28,7 +28,7 @@ pub fn pick_pool(pools: &[Subnet], used: &[Subnet]) -> Result<Subnet, NetError> 
 }
 
 impl Pool {
-    /// A pool with its first address as gateway, unless one is given.
+    /// Creates a pool. If `gateway` is `None`, the pool's first free address becomes the gateway.
     #[must_use]
     pub fn new(subnet: Subnet, gateway: Option<Ipv4Addr>, range: Option<Subnet>) -> Self {
         let wide = model::Pool::new(subnet.inner, gateway.map(Into::into), range.map(|range| range.inner));

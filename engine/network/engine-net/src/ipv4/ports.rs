@@ -18,7 +18,7 @@ impl Ports {
         Self::default()
     }
 
-    /// Takes the first free port of `range`; without a range, any from the kernel's ephemeral range.
+    /// Reserves the first free port in `range`. If `range` is `None`, uses the kernel's ephemeral port range.
     pub fn reserve(
         &self,
         protocol: Protocol,

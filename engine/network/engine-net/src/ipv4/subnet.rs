@@ -66,7 +66,7 @@ impl Subnet {
         self.inner.overlaps(other.inner)
     }
 
-    /// The address `offset` places after the network address.
+    /// Returns the network address plus `offset`, or `None` if the result is outside the subnet.
     #[must_use]
     pub fn nth(self, offset: u64) -> Option<Ipv4Addr> {
         self.inner.nth(offset.into()).map(known_v4)

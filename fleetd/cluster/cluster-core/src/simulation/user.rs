@@ -89,7 +89,7 @@ impl World {
         self.nodes.iter_mut().for_each(|node| node.is_up = !node.is_gone);
     }
 
-    /// The other nodes that are to be managers.
+    /// Returns the nodes other than `at` whose desired role is manager, except nodes that have left or are leaving.
     fn successors(&self, at: usize) -> impl Iterator<Item = usize> {
         let stays = move |it: &usize| self.is_free(*it) && self.nodes[*it].desired == Some(Role::Manager);
         (0..self.nodes.len()).filter(move |it| *it != at).filter(stays)

@@ -12,7 +12,7 @@ struct Machine {
     election: Election,
     fitness: Fitness,
     inbox: Vec<Heard>,
-    /// Ticks until its kernel removes the address.
+    /// The number of ticks until the machine's kernel removes the floating address.
     lifetime: u32,
     /// The ticks until the stalled daemon runs again.
     stall: u32,

@@ -21,7 +21,7 @@ const SEALED: &str = "locked";
 const ROTATING: &str = "rotating";
 const PURPOSE: &str = "the machine's credentials";
 
-/// The two directories of the credentials.
+/// The two directories that hold the credentials, one on disk and one in memory.
 pub struct Keys {
     disk: PathBuf,
     memory: PathBuf,

@@ -22,7 +22,7 @@ const MAX_FORMER: usize = 16;
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 struct Note {
-    /// The machine's address when an interface last had it.
+    /// The machine's cluster address, as last seen on one of the host's interfaces.
     address: Option<Ipv4Addr>,
     interface: String,
     /// The broadcast address, which identifies the subnet of `address`.

@@ -10,7 +10,7 @@ use super::message::{
 /// The TTL of containers' names in seconds, as in Docker.
 const TTL: u32 = 600;
 const AUTHORITATIVE: u8 = 4;
-/// An EDNS record without options, which accepts datagrams of 1,232 bytes.
+/// An EDNS record that has no options and advertises a maximum datagram size of 1,232 bytes.
 const EDNS: [u8; 11] = [0, 0, 41, 0x04, 0xd0, 0, 0, 0, 0, 0, 0];
 /// The largest EDNS datagram, which is small enough to cross every tunnel without fragmentation.
 const LONGEST_EDNS_DATAGRAM: usize = 1232;

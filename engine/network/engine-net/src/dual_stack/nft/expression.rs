@@ -41,7 +41,7 @@ pub(super) enum Expression {
     RedirectBy(Set),
     /// A container is connecting to one of its own published ports.
     CallsItself,
-    /// The address is a member of the named set.
+    /// The packet's source address is a member of the named set.
     SourceInSet(&'static str),
     DestinationInSet(&'static str),
     /// Adds the source address to the named set, or renews it there.

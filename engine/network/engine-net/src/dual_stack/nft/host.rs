@@ -107,8 +107,11 @@ fn accept_udp(from: u16, to: u16) -> Vec<Step> {
     vec![equals(PROTOCOL, &[17]), equals(Field::Transport(0), &ports), Step::Accept]
 }
 
-/// Returns rules that accept packets from the engine's bridges, replies and published-port traffic to those bridges,
-/// and the traffic of pods and Services.
+/// Returns rules that accept the following traffic:
+///
+/// - packets from the engine's bridges;
+/// - packets to those bridges that are replies or are for a published port;
+/// - the traffic of pods and Services.
 fn container_traffic() -> Vec<Vec<Step>> {
     let is_reply = any_bit(Field::Connection(0), &6u32.to_ne_bytes());
     let inward = [is_reply, is_redirected()].map(|condition| accept_bridges(OUTPUT_NAME, &[condition]));

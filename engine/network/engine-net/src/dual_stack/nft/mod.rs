@@ -66,7 +66,8 @@ struct Wanted {
     sources: Vec<(String, std::net::Ipv4Addr)>,
     links: BTreeSet<Link>,
     published: Published,
-    /// See [`Firewall::set_shadowed`].
+    /// A bridge and a subnet that is in use behind it. External clients with an address in that subnet are masqueraded,
+    /// as [`Firewall::set_shadowed`] explains.
     shadowed: Option<(String, Subnet)>,
     /// The rules in the kernel; `None` until networks were set.
     applied: Option<Vec<Chain>>,

@@ -17,8 +17,8 @@ pub struct PrivateLink {
 }
 
 impl PrivateLink {
-    /// Restricts forwarding into `subnet` to replies and to packets from containers. Those arrive through a bridge or,
-    /// with some CNI plugins, a veth.
+    /// Allows only replies and packets from containers to be forwarded into `subnet`. A packet counts as coming from a
+    /// container if it arrives through a bridge or, as with some CNI plugins, through a veth.
     ///
     /// # Errors
     /// Fails if the kernel rejects the rules, as it does for a second subnet of the same family.

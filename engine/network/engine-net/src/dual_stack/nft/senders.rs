@@ -11,7 +11,8 @@
 //!
 //! Every expression and set type used here is part of the module `nf_tables` itself.
 //!
-//! The nodes are read from the overlays' endpoints, so the filter needs nothing that earlier releases do not send.
+//! The nodes' addresses are read from the overlays' endpoints. Earlier releases already send those endpoints, so the
+//! filter also works with them.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -39,7 +40,7 @@ pub struct SenderFilter {
     pub tunnels: BTreeSet<(u16, u32)>,
     /// The addresses of the other nodes.
     pub nodes: BTreeSet<IpAddr>,
-    /// Further accepted senders.
+    /// The subnets from which packets are accepted, in addition to the addresses in `nodes`.
     pub trusted: Vec<Subnet>,
     /// Whether packets over IPv6 are filtered too.
     pub ipv6: bool,

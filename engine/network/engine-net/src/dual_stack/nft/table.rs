@@ -178,7 +178,7 @@ fn about(table: &str, kind: u16, flags: u16, name: &str, action: &str) -> Messag
     transaction::about_in(table, kind, flags, Family::Ip, name, action)
 }
 
-/// Members with their chains, if they have any.
+/// The members of a set or map. In a map, each member has the name of the chain that it maps to.
 type Members<'a> = BTreeMap<Member, Option<&'a str>>;
 
 /// Adds or deletes those of `members` that are not in `except`.

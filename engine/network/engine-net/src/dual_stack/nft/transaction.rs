@@ -116,8 +116,8 @@ pub(super) fn commit(mut batch: Vec<Message>) -> Result<(), NetError> {
     Ok(open()?.transaction(&mut batch)?)
 }
 
-/// Creates a table with these contents, which the kernel removes when the returned socket is closed. Other programs
-/// cannot change or flush it.
+/// Creates a table with these contents. The kernel removes the table when the returned socket is closed. Other programs
+/// cannot change or flush the table.
 pub(super) fn commit_owned(name: &str, family: Family, contents: Vec<Message>) -> Result<Socket, NetError> {
     const OWNER: u32 = 2;
     let mut table =
@@ -162,7 +162,7 @@ pub(super) fn about_in(
     message
 }
 
-/// Creates missing chains and replaces the rules of all.
+/// Builds the messages that create any missing chains and replace the rules of every chain in `chains`.
 pub(super) fn write_chains<'a>(chains: impl Iterator<Item = &'a Chain> + Clone) -> Vec<Message> {
     write_chains_in(TABLE, chains)
 }
@@ -185,7 +185,7 @@ pub(super) fn write_chains_in<'a>(
     batch
 }
 
-/// Types of the parts of keys and values, as nft shows them.
+/// The nftables data type of an IPv4 address. `nft` uses these types to display the fields of a set's keys and values.
 pub(super) const ADDRESS: u32 = 7;
 const ADDRESS6: u32 = 8;
 pub(super) const PROTOCOL: u32 = 12;
@@ -266,7 +266,7 @@ pub(super) fn delete_set(family: Family, name: &str) -> Message {
     about(DELETE_SET, 0, family, name, "delete the firewall's set")
 }
 
-/// The names of all sets of a family.
+/// Returns the names of the sets in the engine's table for `family`.
 pub(super) fn set_names(family: Family) -> Result<Vec<String>, NetError> {
     let mut names = Vec::new();
     let mut message = Message::new(GET_SET, DUMP, &header(family.number()), "list the firewall's sets");

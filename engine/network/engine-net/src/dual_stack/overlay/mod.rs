@@ -7,10 +7,10 @@
 //!        ingress only: uplink ── the host's gateway bridge ── published ports
 //! ```
 //!
-//! The namespace keeps the overlay apart from the host's routes and firewall, so subnets may overlap. All state
-//! is in the kernel and works without any process.
-//! It also means one rule set per network and machine, however many containers there are. The namespace is created
-//! on first use, the tunnel with the first remote address.
+//! The namespace keeps the overlay apart from the host's routes and firewall, so subnets may overlap. With this
+//! namespace, a machine also needs only one rule set per network, however many containers there are. All state is in
+//! the kernel, so the overlay works without any process. The namespace is created on first use, and the tunnel is
+//! created when the first remote address is added.
 
 mod probe;
 pub(crate) mod tunnel;
@@ -128,7 +128,7 @@ impl Overlay {
         remove_namespace(path, tunnel::DEVICE)
     }
 
-    /// The overlay's own namespace, to connect [`UPLINK`].
+    /// Returns the overlay's own namespace, so that the caller can connect the [`UPLINK`] interface.
     #[must_use]
     pub fn namespace(&self) -> &Netns {
         &self.namespace

@@ -168,7 +168,8 @@ impl Call {
     }
 }
 
-/// The addresses of the pod's `eth0` in a result of any version, IPv4 first.
+/// Extracts the addresses of the pod's `eth0` from a plugin's result, IPv4 first. The result may be in the format of
+/// any CNI version.
 fn addresses(result: &Value) -> Vec<IpAddr> {
     let is_ours = |entry: &&Value| {
         let interface =

@@ -16,8 +16,8 @@ use crate::dual_stack::nft::rules::Family;
 const CONNTRACK_MARK: u32 = 3;
 pub(in crate::dual_stack::nft) const GOTO: i32 = -4;
 
-/// A condition or action in a rule. Evaluation stops at the first false condition. A `bool` field gives the result that
-/// the condition expects.
+/// A condition or action in a rule. Evaluation stops at the first false condition. In a variant with a `bool` field,
+/// `false` negates the condition.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Statement {
@@ -27,7 +27,7 @@ pub enum Statement {
     InputIsBridge,
     SourceIn(Subnet, bool),
     DestinationIn(Subnet, bool),
-    /// The address is one of this host's.
+    /// The packet's source address belongs to this host.
     SourceIsLocal,
     DestinationIsLocal,
     ProtocolIs(Protocol),
