@@ -40,8 +40,9 @@ pub(crate) async fn failure(client: &Client, name: &str, hash: &str) -> Option<S
 }
 
 impl Awaited {
-    /// Begins to wait for `unit`, which must hold the new content and the states from before the start. A simple
-    /// service is active immediately, so it counts as running only once it has stayed active for `steady`.
+    /// Begins to wait for `unit`. Its options must be the new content, but its current and desired states must be from
+    /// before the start was requested. A simple service is active immediately, so it counts as running only once it has
+    /// stayed active for `steady`.
     pub(crate) fn new(unit: &Unit, steady: Duration) -> Self {
         let options = UnitOptions(unit.options.clone());
         let is_job = options.values("Service", "Type").next_back() == Some("oneshot");

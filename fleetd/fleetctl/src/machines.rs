@@ -91,7 +91,8 @@ mod tests {
         }
     }
 
-    /// `c` is the name of one machine and the beginning of another's id.
+    /// Tests the order in which machines are looked up. For example, `c` is both the name of one machine and a prefix
+    /// of another machine's id.
     #[test]
     fn a_name_comes_before_an_address_and_that_before_an_id() {
         for (word, ip) in [

@@ -34,7 +34,7 @@ const DEBOUNCE: Duration = Duration::from_millis(50);
 const FRESH: Duration = Duration::from_secs(1);
 /// How often to check whether a unit's previous machine has released it.
 const LET_GO: Duration = Duration::from_millis(300);
-/// The interval of a full resync, which needs no notification.
+/// The interval at which the agent does a full resync, even if it has not been notified of a change.
 const RESYNC_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The agent of one machine.
@@ -55,7 +55,7 @@ pub struct Agent<M> {
     pub units_changed: Arc<Notify>,
     /// The counters of the agent's actions.
     pub metrics: Arc<Metrics>,
-    /// The peers to ask whether this machine was removed, when the store rejects it.
+    /// The peer daemons. If the store rejects this machine, the agent asks them whether the machine was removed.
     pub neighbours: Option<Neighbours>,
 }
 

@@ -343,7 +343,7 @@ pub(crate) fn own_hostname() -> String {
     }
 }
 
-/// All configuration keys. Each can also be set in the environment as `FLEET_KEY`.
+/// All configuration keys. Each can also be set by an environment variable, such as `FLEET_PUBLIC_IP` for `public_ip`.
 const ALL_KEYS: [&str; 32] = [
     "verbosity",
     "etcd_servers",

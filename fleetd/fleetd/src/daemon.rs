@@ -149,8 +149,8 @@ async fn start_session(
     Ok(session)
 }
 
-/// Detects a new address whenever the machine has lost the address that it publishes, unless the configuration now sets
-/// `public_ip`.
+/// Periodically checks that the machine still has its published address. If the address is gone, detects and publishes
+/// the new address, unless the configuration now sets `public_ip`.
 async fn follow_address(published: watch::Sender<MachineRecord>, cli: Cli) {
     loop {
         tokio::time::sleep(ADDRESS_INTERVAL).await;
@@ -289,7 +289,7 @@ pub(crate) fn record(config: &Config) -> MachineRecord {
     }
 }
 
-/// The address that the default route leaves from.
+/// Returns this machine's source address on the default route.
 fn own_address() -> Option<IpAddr> {
     health::source_towards(Ipv4Addr::new(192, 0, 2, 1).into())
 }

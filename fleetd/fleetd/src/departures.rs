@@ -25,8 +25,9 @@ impl Departures {
         self.by_unit.entry(unit.clone()).or_default().push((machine.to_owned(), Instant::now()));
     }
 
-    /// Amends `moves` so that each newly assigned unit waits for the earliest of its former machines that still reports
-    /// the unit. Also remembers the machine that each of these moves takes a unit from.
+    /// Amends `moves` so that a newly assigned unit waits if a former machine still reports the unit. If several former
+    /// machines do, the unit waits for the machine that it left first. Also records the departures that these moves
+    /// cause.
     pub(crate) async fn amend(
         &mut self,
         moves: &mut [Move],

@@ -25,7 +25,7 @@ pub(crate) fn file_of(config: &Config) -> Option<PathBuf> {
     Some(config.tls[0].as_ref()?.with_file_name(FILE))
 }
 
-/// Rewrites the list whenever it changes, until cancelled.
+/// Rewrites the revocation list in `file` whenever the set of revoked certificates changes, until cancelled.
 pub(crate) async fn keep(registry: Registry, api: Api, file: PathBuf) {
     loop {
         // Only a manager can sign it, or read the serial numbers.

@@ -50,7 +50,7 @@ impl Revoked {
     }
 }
 
-/// Follows the store until it is cancelled.
+/// Keeps the in-memory list of revoked serial numbers in sync with the store, until cancelled.
 pub(crate) async fn keep(api: Api, client: Client) {
     loop {
         let followed = if api.signer().is_worker() {

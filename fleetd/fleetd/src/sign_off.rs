@@ -66,7 +66,7 @@ pub(crate) async fn job_of(config: &Config, service: UnitName) -> Option<String>
     Some(Units::of(config).states(&[service]).await.ok()?.pop()?.job)
 }
 
-/// The service that a process belongs to, by its control groups.
+/// Returns the service that a process belongs to, given the list of the process's control groups.
 fn service_in(cgroups: &str) -> Option<UnitName> {
     let names = cgroups.lines().filter_map(|line| line.rsplit('/').next());
     names.filter(|name| name.ends_with(".service")).find_map(|name| name.parse().ok())

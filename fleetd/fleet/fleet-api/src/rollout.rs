@@ -40,7 +40,7 @@ pub struct Progress {
     pub running: bool,
     /// The number of units that were outdated when the rollout began.
     pub total: usize,
-    /// The units that have passed their check, in that order.
+    /// The units that have passed their check, in the order in which they passed.
     pub updated: Vec<String>,
     /// The units that are still outdated, in the order in which they will be updated.
     pub pending: Vec<String>,
@@ -48,6 +48,6 @@ pub struct Progress {
     pub warnings: Vec<String>,
     /// The reason why the rollout has stopped.
     pub failure: Option<String>,
-    /// Whether the failed unit was updated by an earlier run.
+    /// Whether the unit that failed had already been updated by an earlier run of this rollout.
     pub failed_again: bool,
 }

@@ -20,7 +20,8 @@ impl Events {
         Self { feed: Feed::new(registry.client().clone(), records::key(registry, "")), records: None }
     }
 
-    /// The events of the next change, which may be none. Cancel safe.
+    /// Waits for the next change of the autoscalers, and returns the resulting events. The list may be empty. Cancel
+    /// safe.
     pub async fn next(&mut self) -> Vec<ClusterEvent> {
         let batch = self.feed.next().await;
         let is_first = self.records.is_none();

@@ -26,7 +26,8 @@ const INVALID_POLICY_INTERVAL: Duration = Duration::from_secs(60);
 /// The latest load of each autoscaled template or service, by name. Only the leader has this data.
 pub type Usage = watch::Sender<BTreeMap<String, String>>;
 
-/// Runs until it is cancelled. Without `control` only templates are scaled.
+/// Runs the autoscaling loop until it is cancelled. If `control` is `None`, templates are scaled but swarm services are
+/// not.
 pub async fn run(
     registry: &Registry,
     machine: &str,

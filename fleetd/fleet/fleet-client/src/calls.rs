@@ -24,7 +24,7 @@ impl Client {
         }
     }
 
-    /// The states of all units, or of one.
+    /// Returns the states of `unit`, or of all units if `unit` is `None`.
     pub async fn states(&self, unit: Option<&str>) -> Result<Vec<UnitState>, Error> {
         let path = format!("/state?{}", unit.map(|unit| format!("unitName={unit}")).unwrap_or_default());
         self.all_pages(&path, |page: UnitStatePage| (page.states, page.next_page_token)).await

@@ -43,8 +43,8 @@ pub struct Client {
 }
 
 impl Client {
-    /// Creates a client. `name` identifies the fleetd in errors. `timeout` applies to the head of a response, and again
-    /// to a body that does not stream.
+    /// Creates a client. `name` identifies the fleetd in errors. `timeout` limits the wait for a response's headers.
+    /// Unless the response is streamed, the same timeout applies separately to reading its body.
     pub fn new(remote: Remote, name: String, timeout: Duration) -> Self {
         Self { remote, name, timeout, on_request: |_, _| {} }
     }

@@ -52,7 +52,8 @@ impl Request {
         Self::new(Method::DELETE, &format!("/machines/{machine}{}", if force { "?force=true" } else { "" }))
     }
 
-    /// The request as it is sent. It accepts trailers, which carry the exit code after a journal.
+    /// Builds the HTTP request. It accepts trailers, because a journal response ends with a trailer that holds the exit
+    /// code.
     pub fn encode(self) -> io::Result<http::Request<Bytes>> {
         http::Request::builder()
             .method(self.method)

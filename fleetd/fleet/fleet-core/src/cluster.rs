@@ -58,7 +58,7 @@ pub struct Cluster {
     pub(crate) replaces: GlobIndex,
     /// The global units that machines should load. They have no assignments.
     pub(crate) globals: BTreeSet<UnitName>,
-    /// Followers of a unit (`MachineOf`).
+    /// Maps a unit's name to the units that name it in `MachineOf`.
     pub(crate) followers: BTreeMap<String, BTreeSet<UnitName>>,
     /// Units to look at in the next pass.
     pub(crate) dirty: BTreeSet<UnitName>,
@@ -81,7 +81,7 @@ impl Cluster {
         Some(&self.units.get(name)?.spec)
     }
 
-    /// The machine that a unit is assigned to, present or lost.
+    /// Returns the machine that a unit is assigned to, even if that machine is no longer in the cluster.
     #[must_use]
     pub fn machine_of(&self, name: &UnitName) -> Option<&MachineId> {
         let unit = self.units.get(name)?;

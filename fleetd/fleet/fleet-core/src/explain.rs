@@ -12,7 +12,7 @@ pub enum Obstacle {
     Draining,
     /// `MachineID` names another machine.
     OtherMachine,
-    /// The machine's metadata lacks `key=value|value`.
+    /// The machine's metadata does not meet this requirement, which is written in a form such as `key=value|value`.
     Metadata(String),
     /// A `MachineOf` peer runs elsewhere.
     PeerElsewhere(String),
@@ -73,7 +73,7 @@ impl fmt::Display for Obstacle {
     }
 }
 
-/// The reasons behind a decision, counted over the machines that were looked at.
+/// The reasons for a placement decision: how many machines were eligible, and how many each obstacle ruled out.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Explanation {
     /// The machine that was chosen.

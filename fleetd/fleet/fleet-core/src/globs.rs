@@ -26,8 +26,8 @@ pub(crate) struct GlobIndex {
 }
 
 impl GlobIndex {
-    /// Records that a unit declares `glob`. Returns whether the glob is new, in which case its matches must be recorded
-    /// with [`Self::place`] for every placed unit.
+    /// Records that a unit declares `glob`, and returns whether the glob is new. For a new glob, the caller must call
+    /// `note_match` for every placed unit that matches it.
     pub(crate) fn declare(&mut self, glob: &str) -> bool {
         let entry = self.globs.entry(glob.to_owned()).or_default();
         entry.declared_by += 1;

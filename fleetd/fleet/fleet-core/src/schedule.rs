@@ -21,10 +21,10 @@ pub enum Decision {
     Unschedulable(Explanation),
 }
 
-/// Chooses a machine for a unit that has none (or is about to lose its own).
+/// Chooses a machine for a unit that is unassigned or is about to lose its machine.
 ///
-/// Tries the machines in the strategy's order and takes the first eligible machine. Only if there is none are all
-/// machines counted, for the explanation.
+/// Tries the machines in the strategy's order and takes the first eligible machine. The explanation, which counts the
+/// obstacles of all machines, is built only if no machine is eligible.
 #[must_use]
 pub fn schedule(cluster: &Cluster, unit: &UnitSpec) -> Decision {
     if let Some(global) = cluster_wide_obstacle(cluster, unit) {

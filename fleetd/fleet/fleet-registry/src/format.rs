@@ -8,7 +8,7 @@ use crate::{Registry, RegistryError};
 /// The newest format that this release reads and writes.
 pub const FORMAT: u32 = 1;
 
-/// Why the keys must not be used.
+/// The reason why this release must not use the data in the store.
 #[derive(Debug, thiserror::Error)]
 pub enum FormatError {
     /// A later release has changed the format of the keys.

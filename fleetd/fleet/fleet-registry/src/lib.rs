@@ -17,7 +17,7 @@
 //! | `join/token/ROLE` | [`fleet_join::TokenRecord`]: the present token, sealed | until rotated |
 //! | `join/member/ID` | [`fleet_join::Member`]: a machine that has joined | until removed |
 //! | `scheduler` | an election; its first key is the scheduler's fence | with the leader's lease |
-//! | `update/rollout/NAME` | the latest rolling update of a template or unit | until that is destroyed |
+//! | `update/rollout/NAME` | the latest rolling update of a template or unit | until `NAME` is destroyed |
 //! | `autoscale/NAME` | an autoscaler; `fleet-autoscale` manages these | until removed |
 //!
 //! A machine watches only `schedule/ITS-ID/`, `setting/ITS-ID/` and `global/`, so that a change wakes only the affected

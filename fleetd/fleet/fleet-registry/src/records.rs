@@ -25,8 +25,8 @@ pub struct Assignment {
     pub options: UnitOptions,
     /// The target state: `loaded` or `launched`.
     pub target: TargetState,
-    /// The unit's previous machine, if that machine was alive when the unit moved. The unit does not start here while
-    /// that machine still reports it.
+    /// The unit's previous machine, if that machine was alive when the unit moved. The new machine does not start the
+    /// unit while the previous machine still reports a state for it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub from: Option<String>,
 }

@@ -63,7 +63,7 @@ pub struct Desired {
     pub scheduled: BTreeMap<UnitName, Assignment>,
     /// The global units, which run on every eligible machine.
     pub global: BTreeMap<UnitName, Assignment>,
-    /// Metadata set at run time; an empty value removes a configured one.
+    /// The metadata that was set at run time. An empty value removes the configured entry with the same key.
     pub metadata: BTreeMap<String, String>,
     /// Whether the machine is being drained.
     pub draining: bool,
@@ -244,7 +244,8 @@ impl Registry {
     /// Registers a machine for the lifetime of its lease.
     ///
     /// # Errors
-    /// Fails if the store does not answer, the lease is gone, the machine was removed, or another has its id.
+    /// Fails if the store does not answer, the lease is gone, the machine was removed, or another machine has the same
+    /// id.
     pub async fn register_machine(
         &self,
         id: &str,
@@ -427,7 +428,7 @@ impl Registry {
     }
 }
 
-/// What the caller of a change expects to be stored.
+/// What the caller expects to find in the store when it changes a unit.
 pub(crate) enum Expects {
     Nothing,
     Something,

@@ -80,8 +80,9 @@ impl Registry {
         Ok(pair.as_ref().map(crate::registry::text))
     }
 
-    /// Writes moves in batched transactions, so that a moving unit is never assigned to two machines. Moves off a
-    /// machine come first and free its resources. Moves for the same machine are grouped, so that its agent wakes once.
+    /// Writes moves in batched transactions. A move is never split across transactions, so a moving unit is never
+    /// assigned to two machines. Moves off a machine come first and free its resources. Moves for the same machine are
+    /// grouped, so that its agent wakes once.
     ///
     /// # Errors
     /// Returns [`RegistryError::Deposed`] if another scheduler is the leader. No part of the failed transaction is

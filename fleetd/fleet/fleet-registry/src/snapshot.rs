@@ -19,7 +19,7 @@ pub struct Snapshot {
     pub revision: i64,
     /// Units by name.
     pub units: BTreeMap<UnitName, StoredUnit>,
-    /// Machines by id, metadata set at run time merged in.
+    /// The machines, by id. Each record includes the metadata that was set at run time.
     pub machines: BTreeMap<String, MachineRecord>,
     /// The assignments, by machine and unit.
     pub schedule: BTreeMap<(String, UnitName), Assignment>,

@@ -1,6 +1,6 @@
 //! Measures CPU time, which is steadier than wall time on a shared host.
 
-/// Ticks in a second, as Linux counts them for programs.
+/// The number of clock ticks per second. `/proc/PID/stat` reports CPU time in these ticks.
 const TICKS: f64 = 100.0;
 
 /// Returns the CPU seconds that these processes have used. Exited processes count as zero.

@@ -127,7 +127,7 @@ impl Fleet {
     }
 }
 
-/// What the store says of units and machines, kept up to date.
+/// Watches the store to track which machines are registered and where units run.
 pub(crate) struct Observer {
     watch: ChangeWatch,
     /// Where each unit runs.

@@ -13,7 +13,7 @@ pub struct Network {
 }
 
 impl Network {
-    /// The bridge's address, for the store.
+    /// The bridge's address, at which the machines reach the store.
     pub const HUB: &'static str = "10.77.0.1";
 
     /// Creates a network of `machines` machines. If namespaces are unavailable, prints a notice and returns `None`.

@@ -125,7 +125,7 @@ impl Supervisor {
         self.lock().units.entry(unit.to_owned()).or_default().job = job;
     }
 
-    /// While a unit is busy, its stops fail and its starts do not end.
+    /// Sets whether a unit is busy. Stopping a busy unit fails, and starting it does not complete.
     pub fn set_busy(&self, unit: &str, is_busy: bool) {
         self.lock().units.entry(unit.to_owned()).or_default().is_busy = is_busy;
     }

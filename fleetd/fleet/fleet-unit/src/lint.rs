@@ -77,8 +77,8 @@ fn odd_placement(name: &UnitName, key: &str, value: &str) -> Option<String> {
     }
 }
 
-/// Returns whether `word` could match a unit's name once its specifiers are expanded for `name`. A word with a wildcard
-/// or a leading `%i` is assumed to, unless it contains a comma.
+/// Returns whether `word` could match some unit name after its specifiers are expanded for the unit `name`. A word with
+/// a comma never matches. Otherwise, a word with a wildcard or a leading `%i` is assumed to match.
 fn can_match(name: &UnitName, word: &str) -> bool {
     // An instance may itself be the name of a unit.
     let is_open = word.contains(['*', '?', '[']) || word.starts_with("%i");

@@ -37,7 +37,8 @@ enum Operator {
     Architecture,
 }
 
-/// The operators. Two-character operators come first, because the others are their prefixes.
+/// The comparison operators. Two-character operators come first, so that `<=` and `>=` are not mistaken for `<` and
+/// `>`.
 const OPERATORS: [(&str, Operator); 6] = [
     ("<=", Operator::AtMost),
     (">=", Operator::AtLeast),

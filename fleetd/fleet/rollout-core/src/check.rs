@@ -13,7 +13,7 @@ use crate::start::Start;
 
 /// How long a unit must keep running to pass.
 const STEADY: Duration = Duration::from_secs(2);
-/// How long a dependent that was down before an update gets to return.
+/// How long to wait for a dependent unit to recover if it was already down before the update.
 const RECOVERY: Duration = Duration::from_secs(10);
 /// The maximum number of neighbouring units that a check records. The limit is needed because a global unit has
 /// neighbours on every machine, but the record must fit into one transaction.
@@ -27,9 +27,9 @@ pub struct Check {
     pub(crate) unit: String,
     pub(crate) was_running: bool,
     was_launched: bool,
-    /// The dependents that ran.
+    /// The dependent units that were running before the change.
     pub(crate) dependents: BTreeSet<String>,
-    /// The dependents that should have run and did not.
+    /// The dependent units that should have been running before the change, but were down.
     pub(crate) were_down: BTreeSet<String>,
     /// Whether the units in `were_down` must be running after the change. If false, a unit that stays down only causes
     /// a warning, since the change did not break it.

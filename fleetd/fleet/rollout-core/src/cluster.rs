@@ -13,7 +13,7 @@ pub struct Cluster {
     pub(crate) units: BTreeMap<String, Unit>,
     /// The unit states, by unit name.
     pub(crate) states: BTreeMap<String, Vec<UnitState>>,
-    /// The explanation of the unit that [`Check::awaited`](crate::Check::awaited) names.
+    /// The placement explanation for the unit returned by [`Check::awaited`](crate::Check::awaited).
     pub why: Option<Why>,
 }
 
@@ -75,8 +75,8 @@ impl Cluster {
     }
 }
 
-/// Returns the instances of a template, or the unit itself, whose content is outdated. They are sorted by instance
-/// number.
+/// Returns the units whose content differs from `new`, sorted by instance number. If `name` is a template, its
+/// instances are compared. Otherwise only the named unit is compared.
 pub fn outdated<'a>(
     units: impl IntoIterator<Item = &'a Unit>,
     name: &UnitName,

@@ -37,7 +37,7 @@ pub struct Rollout {
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct Step {
-    /// The new record. It needs new [`Timers`].
+    /// The rollout's new state. The caller must use fresh [`Timers`] with it.
     pub rollout: Rollout,
     /// The unit that is replaced in the same transaction.
     pub replacement: Option<Replacement>,

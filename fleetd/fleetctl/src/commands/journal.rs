@@ -56,7 +56,8 @@ pub(crate) async fn status(client: &Client, args: &StatusArgs) -> Result<u8, Cli
     Ok(0)
 }
 
-/// Returns the name of a unit that is on a machine. Otherwise fails with fleet's message.
+/// Resolves `arg` to a unit name. Fails with fleet's message if the unit does not exist, or if it is inactive and not
+/// global.
 async fn placed(client: &Client, arg: &str, wanted: &str) -> Result<UnitName, CliError> {
     let name = unit_name(arg)?;
     let unit = client.unit(name.as_str()).await?;

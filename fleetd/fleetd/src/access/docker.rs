@@ -18,7 +18,8 @@ use crate::swarm::Node;
 pub(crate) const AUDITED: &str = "audited";
 const FORBIDDEN: u16 = 403;
 
-/// A user, or the holder of an administrator's certificate without a name.
+/// A person who calls the Docker API: either a named user, or the holder of an administrator's certificate that names
+/// no user.
 pub(crate) struct Person {
     pub(crate) api: Api,
     pub(crate) client: Role,

@@ -49,7 +49,8 @@ pub(crate) fn now() -> i64 {
 /// The access state that all connections share.
 #[derive(Default)]
 pub(crate) struct Access {
-    /// The local copy of the users. Only the machines of a cluster that rmachine configured have one.
+    /// The file that holds the local copy of the user list. Only machines in a cluster that rmachine configured have
+    /// this file.
     file: Option<PathBuf>,
     pub(crate) users: watch::Sender<Users>,
     /// The state of the written files. The lock is held while they are written.

@@ -76,7 +76,9 @@ impl Api {
         self.pass_on(&snapshot, &machine, request).await
     }
 
-    /// Returns the machine that runs the unit. For a global unit, that is this machine unless the client names another.
+    /// Returns the machine to query about a unit: the machine that the client named, or else the unit's assigned
+    /// machine. For a unit without an assignment, such as a global unit, it chooses among the machines that report the
+    /// unit, and prefers this machine.
     fn machine_to_ask(
         &self,
         snapshot: &Snapshot,

@@ -85,8 +85,8 @@ impl Identity {
         }))
     }
 
-    /// Returns the TLS server config for a connection. If the client of `api` has called a floating address, the config
-    /// has a certificate for that address.
+    /// Returns the TLS server config for a connection. If the client connected to a floating address, the config has a
+    /// certificate for that address.
     fn server_for(self, api: &Api) -> Arc<ServerConfig> {
         let signer = api.signer();
         let Some((address, authority)) = api.called.zip(signer.authority()) else { return self.server };

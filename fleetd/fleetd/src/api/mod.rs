@@ -100,7 +100,7 @@ pub(crate) struct Api {
     signer: watch::Sender<Signer>,
     pub(crate) member_life: time::Duration,
     node: Arc<OnceLock<Weak<crate::swarm::Node>>>,
-    /// The address of the client, in the clone that serves a TLS connection.
+    /// The address of the TLS client. It is set in the clone of `Api` that serves the client's connection.
     pub(crate) source: Option<std::net::IpAddr>,
     /// The serial number of the TLS client's certificate, if the client is a machine.
     serial: Option<Arc<str>>,
@@ -264,8 +264,8 @@ impl Api {
         }
     }
 
-    /// Authorizes a request, and audits refusals and changes made by people. For a user, returns the user's role and
-    /// settings.
+    /// Authorizes a request. Denied requests, and changes that people make, are recorded in the audit log. If the
+    /// client is a user, returns the user's role and settings.
     async fn authorize(&self, role: &Role, method: &Method, path: &str) -> Result<Option<NewUser>, String> {
         let below_base =
             fleet_api::BASE_PATHS.iter().find_map(|base| path.strip_prefix(base)?.strip_prefix('/'));

@@ -79,7 +79,7 @@ impl Api {
         Err(RegistryError::Contended { what: format!("the update of {name}") }.into())
     }
 
-    /// Runs until it is cancelled. While no rollout runs, it only holds a watch.
+    /// Advances the stored rollouts until it is cancelled. While no rollout is running, it only watches the store.
     pub(crate) async fn run_rollouts(self) {
         self.until_not_a_worker().await;
         let mut feed = Feed::new(self.registry.client().clone(), self.registry.rollout_key(""));

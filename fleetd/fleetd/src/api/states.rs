@@ -34,8 +34,8 @@ impl Api {
         Ok(json(&UnitStatePage { states, next_page_token: next.map(|it| it.encode()).unwrap_or_default() }))
     }
 
-    /// `GET state/NAME`: the unit's state on its assigned machine. For a global unit, it is the first machine that has
-    /// the unit, unless `machineID` names another.
+    /// `GET state/NAME`: returns the unit's state on the machine that `machineID` names. The default is the unit's
+    /// assigned machine or, for a global unit, the first machine that has the unit.
     pub(super) async fn state(&self, name: &str, request: &Request<Incoming>) -> Result<Reply, ApiError> {
         only_get(request)?;
         let none = || api_error(StatusCode::NOT_FOUND, "unit state does not exist");

@@ -11,7 +11,7 @@ use super::api_error::{ApiError, api_error, body_of};
 use super::membership::{LONGEST_BODY, not_a_signer, random, read};
 use super::reply::{Reply, json};
 
-/// How often writing a token is attempted when it conflicts with other writers.
+/// The maximum number of attempts to write a token when the write conflicts with other writers.
 const TRIES: u32 = 4;
 
 impl Api {

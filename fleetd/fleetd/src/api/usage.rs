@@ -71,8 +71,8 @@ impl Api {
         Ok(reply::json(&self.recorder.readings(Probe { workload: parameter("workload"), metric }).await))
     }
 
-    /// Forwards the request to the machine that `machineID` names by id or host name. Returns `None` if that is this
-    /// machine.
+    /// Forwards the request to the machine whose id or host name is in the `machineID` parameter. Returns `None` if
+    /// this machine should answer the request itself.
     pub(super) async fn of_other_machine(
         &self,
         request: &Request<Incoming>,

@@ -189,8 +189,8 @@ impl Api {
         grant(&authority, id, user.map_err(refused)?, &key).map_err(unavailable)
     }
 
-    /// Stores a worker's audit entries. A worker reports only in its own name, and cannot post-date an entry to keep it
-    /// in the log.
+    /// Stores a worker's audit entries. Each entry is attributed to the calling worker, whichever machine it names.
+    /// Timestamps are capped, so that a worker cannot keep an entry in the log by dating it far in the future.
     async fn take_entries(&self, client: &Role, mut entries: Vec<Entry>) -> Result<Reply, ApiError> {
         let (Role::Known(CertificateRole::Machine { id, .. }), ..=BATCH) = (client, entries.len()) else {
             return Err(refused(format!("only machines report entries, up to {BATCH} at once")));

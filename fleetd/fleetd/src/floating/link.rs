@@ -13,7 +13,7 @@ use nix::net::if_::InterfaceFlags;
 use nix::sys::socket::{LinkAddr, bind};
 use rustix::net::{AddressFamily, Protocol, SocketFlags, SocketType, socket_with};
 
-/// How many probes a new address must leave unanswered.
+/// The number of probes that must go unanswered before a new address counts as free.
 const PROBES: usize = 5;
 /// The maximum number of frames that one tick reads from a socket.
 const MAX_FRAMES: usize = 1024;

@@ -12,7 +12,8 @@ use crate::api::Api;
 
 #[derive(Serialize, Deserialize)]
 struct Memory {
-    /// The CA's certificate. The machine may have joined another cluster since.
+    /// The CA certificate, which identifies the cluster that the addresses belong to. The machine may have joined
+    /// another cluster since the file was written.
     authority: Option<String>,
     addresses: BTreeSet<Ipv4Addr>,
 }

@@ -3,13 +3,14 @@
 //! | module | job |
 //! | --- | --- |
 //! | `candidate` | runs the election for one address |
-//! | `fitness` | how well this machine would serve |
-//! | `link` | finds an address's link, and exchanges frames there |
-//! | `loopback` | gives the address to the kernel |
-//! | `memory` | keeps the list for the next daemon |
-//! | `certificate` | what the API shows to clients of the address |
+//! | `fitness` | rates how suitable this machine is to hold an address |
+//! | `link` | finds an address's network interface, and exchanges frames there |
+//! | `loopback` | adds and removes the address in the kernel |
+//! | `memory` | caches the list of addresses across restarts of the daemon |
+//! | `certificate` | provides the API's certificate for clients that connect to the address |
 //!
-//! While the store does not answer, the last list of addresses stays in force. Without an address, only a watch runs.
+//! While the store does not answer, the last list of addresses stays in force. If the cluster has no floating address,
+//! this module only watches the store.
 
 mod candidate;
 pub(crate) mod certificate;

@@ -66,7 +66,7 @@ impl Node {
         Ok(Joined { authority, certificate, key, role, authority_key })
     }
 
-    /// Returns a CA for each root. The first CA signs.
+    /// Returns a CA for each of the swarm's root certificates. The first CA is the one that signs new certificates.
     pub(crate) async fn authorities(&self) -> Result<Vec<Authority>> {
         self.record().await?.authorities(&*self.authority()?)
     }

@@ -1,5 +1,5 @@
-//! Serves the cluster-wide Docker endpoint (`swarm-endpoint`) on fleet's port. This module authorizes its clients and
-//! connects it to the nodes.
+//! Serves the cluster-wide Docker endpoint (`swarm-endpoint`) on fleet's port. This module authorizes the endpoint's
+//! clients, and connects the endpoint to the nodes.
 //!
 //! | connection | from | to |
 //! | --- | --- | --- |
@@ -26,8 +26,8 @@ use crate::access::docker::Person;
 use crate::api::{Api, Role};
 use crate::view::View;
 
-/// The store prefix of the cluster endpoint's settings. Workers have no access to this prefix, or to the endpoint's
-/// other prefix.
+/// The store prefix of the cluster endpoint's settings. Workers have no access to this prefix, or to the prefix of
+/// container names (`NAMES`).
 const SETTINGS: &str = "/_rmachine/cluster/endpoint/";
 const NAMES: &str = "/_rmachine/cluster/container-name/";
 const CLAIM_TTL: Duration = Duration::from_secs(10);

@@ -1,22 +1,22 @@
-//! Swarm mode in fleetd: connects membership (`swarm-node`), the control API and its leader (`swarm-control`) and
-//! the agent (`swarm-agent`) to each other, to the engine and to other nodes. `cluster-core` decides on membership.
+//! Swarm mode in fleetd: connects membership (`swarm-node`), the control API and its leader (`swarm-control`) and the
+//! agent (`swarm-agent`) to each other, to the engine and to other nodes. `cluster-core` decides on membership.
 //!
 //! | module | job |
 //! | --- | --- |
-//! | `standalone`, `hosted` | the two ways to be a node |
-//! | `follow`, `certificate`, `leave` | what both do alike |
-//! | `socket`, `info`, `settings` | what the engine passes on |
-//! | `health` | what is wrong with the node |
-//! | `readiness` | whether it can serve a floating address |
-//! | `peers` | calls between nodes |
-//! | `membership` | what the control API needs of the cluster |
-//! | `duties` | what managers keep in step |
-//! | `endpoint` | one Docker API for all nodes |
-//! | `tasks` | runs the agent, and sees to its tasks when it ends |
+//! | `standalone`, `hosted` | implement the two kinds of node |
+//! | `follow`, `certificate`, `leave` | perform the steps that both kinds of node share |
+//! | `socket`, `info`, `settings` | serve the calls that the engine forwards |
+//! | `health` | reports the node's problems |
+//! | `readiness` | reports whether the node can serve a floating address |
+//! | `peers` | handles calls between nodes |
+//! | `membership` | gives the control API the list of managers and the cluster's key |
+//! | `duties` | performs the managers' recurring work |
+//! | `endpoint` | serves one Docker API for all nodes |
+//! | `tasks` | runs the agent, and stops or keeps the swarm tasks at shutdown |
 //!
-//! After `docker swarm init` or `join`, a node is standalone: the engine runs fleetd, and fleetd runs kvd. Both survive
-//! if the engine is killed, and stop if it is stopped, so nothing is orphaned and an upgrade replaces all three. On a
-//! cluster's machine a node is hosted: fleetd and kvd are services.
+//! After `docker swarm init` or `join`, a node is standalone: the engine runs fleetd, and fleetd runs kvd. fleetd and
+//! kvd survive if the engine is killed. They stop if the engine is stopped, so nothing is orphaned and an upgrade
+//! replaces all three programs. On a machine of an rmachine cluster, a node is hosted: fleetd and kvd run as services.
 
 mod certificate;
 mod duties;
@@ -92,7 +92,7 @@ pub(crate) struct Node {
     pub(crate) endpoint: Arc<swarm_endpoint::Endpoint>,
     /// Set once the swarm's record exists and lists this manager.
     prepared: OnceCell<()>,
-    /// Signals changes of the record, the managers and the roles.
+    /// Signals changes to the swarm's record, the list of managers and the nodes' roles.
     pub(crate) changed: watch::Sender<()>,
     removed: AtomicBool,
     /// A hosted node could not listen on port 2377.

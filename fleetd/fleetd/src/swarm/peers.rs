@@ -1,14 +1,16 @@
-//! Calls between nodes, on fleet's port below `/swarm-node/`. The caller is the machine that its certificate names.
+//! Calls between nodes, on fleet's port below `/swarm-node/`. The client certificate identifies the calling machine.
 //!
-//! | call | from | to |
-//! | --- | --- | --- |
-//! | `POST register` | a node that has just joined | a manager |
-//! | `GET ready` | any node: returns when the swarm counts it as ready | a manager |
-//! | `POST leave` | a node that leaves | another manager |
-//! | `GET data/TASK/ID` | the node of that task, for a secret or config | a manager |
-//! | `GET cluster-images` | a worker, for the images that the role `deploy` may not replace | a manager |
-//! | `GET machine-images` | a manager, for the same | any node |
-//! | any other `GET` | a manager, for logs | any node |
+//! | call | from | to | purpose |
+//! | --- | --- | --- | --- |
+//! | `POST register` | a node that has just joined | a manager | register the caller |
+//! | `GET ready` | any node | a manager | wait until the swarm counts the caller as ready |
+//! | `POST leave` | a node that leaves | another manager | announce that the caller is leaving |
+//! | `GET data/TASK/ID` | the task's node | a manager | fetch a secret or config |
+//! | `GET cluster-images` | a worker | a manager | list the cluster's protected images |
+//! | `GET machine-images` | a manager | any node | list the node's protected images |
+//! | any other `GET` | a manager | any node | fetch logs |
+//!
+//! A protected image is an image that users with the role `deploy` may not replace.
 
 use std::time::Duration;
 

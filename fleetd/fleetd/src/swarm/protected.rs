@@ -1,4 +1,4 @@
-//! Collects the images that run with access to a host, which users with the role `deploy` may not replace.
+//! Collects the images that run with access to a host. Users with the role `deploy` may not replace these images.
 //!
 //! An image loaded on a worker stays there. An image loaded on a manager can reach every machine, through the cluster's
 //! endpoint or Kubernetes, so a manager queries all machines. If any of the queried sources does not answer, the load

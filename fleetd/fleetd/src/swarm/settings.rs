@@ -83,7 +83,7 @@ impl Node {
         }
     }
 
-    /// Fails if a hosted node could not apply the change.
+    /// Fails if any hosted node would be unable to take part in a CA rotation or to lock its keys.
     async fn check_hosted_nodes(&self) -> Result<()> {
         let reports = self.membership.cluster.reports().await?;
         for (machine, node) in self.control.nodes().await? {

@@ -102,7 +102,8 @@ impl Caller {
     }
 }
 
-/// Starts machines whose APIs listen on these loopback ports, with programs that print which machine runs them.
+/// Starts machines whose APIs listen on these loopback ports. Each machine gets a fake `journalctl` that prints the
+/// machine's name.
 fn world(authority: &Authority, ports: &[u16]) -> Option<World> {
     let files = authority.dir();
     for number in 1..=ports.len() {

@@ -179,7 +179,7 @@ impl Machine {
         daemon.wait().expect("it ends");
     }
 
-    /// Ends the daemon as an operator does.
+    /// Sends the daemon SIGTERM, and waits until it has exited.
     pub(crate) fn terminate(&mut self) {
         let mut daemon = self.daemon.take().expect("it lives");
         let sent = Command::new("kill").arg(daemon.id().to_string()).status();

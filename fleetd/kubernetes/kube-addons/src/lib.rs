@@ -33,7 +33,7 @@ pub struct Files {
     pub ca: PathBuf,
     /// The certificate and key with which to call kubelets.
     pub admin: PathBuf,
-    /// A server's certificate and key.
+    /// The certificate and key with which the metrics API is served.
     pub serving: PathBuf,
     /// The CA that signed the API server's front-proxy certificate.
     pub front_proxy_ca: PathBuf,

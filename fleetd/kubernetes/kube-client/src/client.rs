@@ -112,7 +112,8 @@ impl Client {
         self.json("PATCH", path, "application/merge-patch+json", Some(patch))
     }
 
-    /// Server-side apply: creates the object, or sets the given fields, even those that another manager owns.
+    /// Performs a server-side apply, which creates the object or sets the given fields. Fields that another field
+    /// manager owns are overwritten too.
     pub fn apply<'a>(&'a self, path: &'a str, object: &'a Value) -> BoxFuture<'a, Result<Value, Error>> {
         Box::pin(async move {
             let path = with_query(path, "fieldManager=rmachine&force=true");

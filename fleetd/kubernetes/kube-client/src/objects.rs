@@ -73,7 +73,8 @@ impl Object for Untyped {
     }
 }
 
-/// Removes null values, which Go writes for empty lists. Also removes the copy of the whole object that kubectl stores.
+/// Removes null values, which Go writes for empty lists. Also removes kubectl's `last-applied-configuration`
+/// annotation, which holds a copy of the whole object.
 fn prune(value: &mut Value) {
     match value {
         Value::Object(fields) => fields.retain(|name, field| {

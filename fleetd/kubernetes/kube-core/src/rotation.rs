@@ -61,7 +61,7 @@ impl Cluster {
         self.first_ca.is_some()
     }
 
-    /// The cluster after a stage of the rotation from `present` to `next`.
+    /// Returns the cluster's state after `stage` of a rotation from the keys `present` to the keys `next`.
     ///
     /// # Errors
     /// Fails if an earlier stage is missing.

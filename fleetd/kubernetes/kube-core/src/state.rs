@@ -17,7 +17,7 @@ use crate::{Settings, Version};
 pub struct Cluster {
     /// What all nodes are to run.
     pub settings: Settings,
-    /// The certificate of the CA that signs.
+    /// The certificate of the CA that currently signs certificates.
     pub ca: String,
     /// The CA certificate of the original installation. It is set once a [rotation](crate::rotation) has begun.
     #[serde(default, rename = "firstCa", skip_serializing_if = "Option::is_none")]
@@ -59,7 +59,7 @@ pub struct Running {
 pub struct History {
     /// kv's position at the last read.
     pub position: Option<Position>,
-    /// [`Observation::data_time`] by manager.
+    /// The creation time of each manager's kv data directory. See [`Observation::data_time`].
     pub data: BTreeMap<Ipv4Addr, i64>,
 }
 
@@ -84,11 +84,13 @@ pub struct View {
     pub written: i64,
     /// The voting members of kv.
     pub managers: Vec<Ipv4Addr>,
-    /// The managers whose API server has ever been ready, each with the version that it had then.
+    /// The version with which each manager's API server was last ready. A manager whose API server has never been ready
+    /// is omitted.
     pub api_servers: BTreeMap<Ipv4Addr, Version>,
-    /// The [`Observation::data_time`] that `managers` have reported.
+    /// The creation time of each manager's kv data directory, as the manager has reported it. See
+    /// [`Observation::data_time`].
     pub data: BTreeMap<Ipv4Addr, i64>,
-    /// Whether the reader is the one manager that may start its API server now.
+    /// Whether the node that read this view holds the cluster-wide lock for starting an API server.
     pub has_turn: bool,
 }
 

@@ -30,7 +30,8 @@ impl Version {
         Err(format!("Kubernetes {self} is not supported: use v1.{} to v1.{}", default - 1, default + 1))
     }
 
-    /// Accepts any patch of the same minor version, and of the next one.
+    /// Checks that a cluster may change from this version to `next`, which may be any patch release of the same or the
+    /// following minor version.
     ///
     /// # Errors
     /// Fails if `next` skips a minor version or goes back to an earlier one.

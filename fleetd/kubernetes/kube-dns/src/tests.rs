@@ -146,8 +146,8 @@ fn only_pods_and_nodes_are_served() {
     }
 }
 
-/// Runs `client` against the server, passing it the names that have reached the upstream server. The upstream server
-/// answers only names that end in `example.com`.
+/// Runs `client` against the DNS server. The argument of `client` records the names that were forwarded to the upstream
+/// server. The upstream server answers only names that end in `example.com`.
 async fn with_server(client: impl AsyncFnOnce(&RefCell<Vec<String>>)) {
     if !test_kit::own_mounts_and_network() {
         return;
@@ -192,7 +192,8 @@ fn query(name: &str) -> Vec<u8> {
     [&[7, 7, 1, 0, 0, 1, 0, 0, 0, 0, 0, 0][..], &encode_name(name), &[0, 1, 0, 1]].concat()
 }
 
-/// The response's code, its number of answers and its last bytes.
+/// Queries `name` from the address `client`. Returns the response code, the number of answers and the last four bytes
+/// of the response.
 async fn look_up(client: &str, name: &str) -> (u8, u8, [u8; 4]) {
     let socket = UdpSocket::bind((client, 0)).await.unwrap();
     socket.send_to(&query(name), SERVER).await.unwrap();

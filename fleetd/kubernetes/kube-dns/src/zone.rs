@@ -37,7 +37,7 @@ pub(crate) struct Zone {
     /// The records of each name, as pairs of type and data. A name that has no records but has subdomains is listed
     /// too, because DNS considers such a name to exist.
     names: BTreeMap<String, Vec<(u16, Vec<u8>)>>,
-    /// The cluster's address ranges, whose reverse names no other server knows.
+    /// The cluster's address ranges. No other DNS server can answer reverse lookups for them.
     ranges: [Range; 2],
     is_loaded: bool,
 }

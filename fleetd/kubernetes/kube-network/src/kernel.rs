@@ -24,7 +24,8 @@ const SERVICES_TABLE: &str = "kube-services";
 pub(crate) struct Kernel {
     settings: Settings,
     pub(crate) encrypt: bool,
-    /// The engine's gate, whose claims show which pod has which host port.
+    /// The gate through which the engine admits new pods to the network. Its records (claims) show which pod has which
+    /// host port.
     pub(crate) gate: Option<Gate>,
     report: Report,
     tunnel: Tunnel,

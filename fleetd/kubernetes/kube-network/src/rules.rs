@@ -10,8 +10,9 @@
 //!
 //! Only a connection's first packet gets here, and its cost does not depend on the number of Services.
 //!
-//! A caller keeps its address unless the reply would then bypass this node. So, unlike with kube-proxy, callers from
-//! outside keep it under the policy `Cluster` too whenever the endpoint is on the node that they called.
+//! A client's source address is preserved unless the reply would then bypass this node. So an external client's address
+//! is preserved whenever the endpoint is on the node that the client connected to. Unlike with kube-proxy, this holds
+//! even under the traffic policy `Cluster`.
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;

@@ -47,6 +47,6 @@ pub enum End {
 pub enum Verdict {
     Accept,
     Drop,
-    /// Continues with the next rule unless the named chain decides.
+    /// Jumps to the named chain. If that chain reaches no verdict, evaluation continues with the next rule.
     Jump(String),
 }

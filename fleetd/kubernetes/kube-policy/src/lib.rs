@@ -1,7 +1,9 @@
 //! Compiles NetworkPolicies into the packet filter of one node. Pure; `kube-network` installs the result.
 //!
-//! A pod that no policy selects for a direction is open in it. Otherwise a connection needs a rule of one of those
-//! policies. The client's node checks egress and the server's node ingress, both after a Service has been translated.
+//! If no policy selects a pod for a direction (ingress or egress), all of the pod's traffic in that direction is
+//! allowed. Otherwise a connection must match a rule in one of the policies that select the pod. The client's node
+//! checks egress, and the server's node checks ingress. Both checks happen after a Service's address has been
+//! translated to an endpoint's address.
 //!
 //! ```text
 //! ingress/ADDRESS             an isolated pod: jumps to each of its policies, then drops

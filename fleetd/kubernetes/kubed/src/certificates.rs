@@ -53,7 +53,7 @@ pub(crate) fn life(settings: &Settings) -> Duration {
     settings.certificate_seconds.map_or(kube_pki::LIFE, |seconds| Duration::seconds(seconds.into()))
 }
 
-/// The certificates that every node has, by the names of their files.
+/// Returns the file name and the subject of each certificate that all nodes have.
 pub(crate) fn of_node(node: &Node, settings: &Settings) -> [(&'static str, Subject); 3] {
     let user = format!("system:node:{}", node.name);
     [

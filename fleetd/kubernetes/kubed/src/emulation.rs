@@ -34,7 +34,8 @@ pub(crate) fn pause(usual: Duration) -> Duration {
     if is_emulated() { usual * 2 } else { usual }
 }
 
-/// The words that go before a program's command on this machine.
+/// Returns the command prefix that runs a program with a larger timer slack. The prefix is empty unless the CPU is
+/// emulated.
 pub(crate) fn wrapper() -> Result<Vec<String>> {
     Ok(if is_emulated() {
         vec![crate::install::own_program()?, "with-timer-slack".into(), "--".into()]

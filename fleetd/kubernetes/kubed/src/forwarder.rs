@@ -22,10 +22,10 @@ use tokio::time::{sleep, timeout};
 use crate::{certificates, emulation};
 
 const INTERVAL: Duration = Duration::from_secs(3);
-/// How long a server has to answer before the next one is probed too.
+/// How long to wait for a server's answer before the next server is probed too.
 const HEAD_START: Duration = Duration::from_secs(4);
-/// How long the current server has to answer before the next server is probed too. It is long because switching servers
-/// ends all watches, and their clients add to the load when they reconnect.
+/// How long to wait for the current server's answer before the next server is probed too. It is long because switching
+/// servers ends all watches, and their clients add to the load when they reconnect.
 const CURRENT_HEAD_START: Duration = Duration::from_secs(10);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(20);
 const CONNECTIONS: usize = 1024;
@@ -37,7 +37,7 @@ pub(crate) struct Forwarder {
     clients: Mutex<BTreeMap<Ipv4Addr, Client>>,
     /// The server in use. Every send on this channel closes the open connections.
     route: watch::Sender<Option<Ipv4Addr>>,
-    /// Whether the route's server is ready.
+    /// Whether the API server in use is ready.
     pub(crate) ready: watch::Sender<bool>,
     probe_now: Notify,
 }

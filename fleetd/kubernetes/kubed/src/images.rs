@@ -183,7 +183,8 @@ fn describe(name: &str, image: &Value) -> Option<Tagged> {
     })
 }
 
-/// Fails unless [`send`] may pass this image on.
+/// Checks that [`send`] may copy an image to another node. This machine's image called `name` must have this `id`, and
+/// must not be in its registry.
 pub(crate) async fn check_offered(name: &str, id: &str) -> Result<Reply> {
     let tagged = find(name).await?.filter(|it| it.id == id && !it.is_in_registry);
     Ok(Reply::Image(Some(tagged.with_context(|| format!("it has no image {name} of its own with that id"))?)))

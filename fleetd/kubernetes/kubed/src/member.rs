@@ -55,7 +55,7 @@ pub(crate) fn is_in_cluster() -> bool {
     Keys::default().path("ca.pem").exists()
 }
 
-/// The value or list of a key in `fleet.conf`.
+/// Returns the items of a key's list in `fleet.conf`. A single value counts as a list of one item.
 fn values(config: &str, key: &str) -> Vec<String> {
     let value =
         config.lines().rev().filter_map(|line| line.split_once('=')).find(|(name, _)| name.trim() == key);

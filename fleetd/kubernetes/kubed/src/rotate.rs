@@ -13,7 +13,8 @@ use crate::install::LONGEST_INPUT;
 use crate::member::Member;
 use crate::store::Store;
 
-/// Prints the serial number of the settings that all nodes must reach.
+/// Performs one stage of a key rotation, reading the stage and the new secrets from standard input. Prints the serial
+/// number of the resulting settings, which all nodes must then adopt.
 pub(crate) async fn rotate() -> Result<()> {
     let (stage, next): (Stage, Secrets) = serde_json::from_reader(std::io::stdin().take(LONGEST_INPUT))
         .context("standard input must have a stage and the new secrets as JSON")?;

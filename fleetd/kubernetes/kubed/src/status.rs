@@ -127,7 +127,7 @@ async fn observe(status: &mut Status) -> Result<()> {
     Ok(())
 }
 
-/// What is wrong with a unit that is not simply running.
+/// Returns a problem if the unit has not been started or has ended with a failure.
 async fn unit_problem(part: &str, unit: &str) -> Option<Problem> {
     let shown = units::systemctl(&["show", "-p", "ActiveState", "-p", "NRestarts", "-p", "Result", unit])
         .await

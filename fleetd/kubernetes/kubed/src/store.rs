@@ -6,8 +6,10 @@
 //! | `/_rmachine/cluster/public/kubernetes/api/ADDRESS` | the version with which that API server was last ready | read |
 //! | `/_rmachine/cluster/public/kubernetes/data/ADDRESS` | when that manager's kv got its data directory | read |
 //! | `/_rmachine/kubernetes/node/NAME` | the id of the machine that is this node | |
-//! | `/_rmachine/kubernetes/drained/ID` | empty: its pods have left, and it takes no new ones yet | |
-//! | `/_rmachine/kubernetes/restart` | with a lease: the address of the manager whose turn it is to start its API server; empty from 0.3.0 | |
+//! | `/_rmachine/kubernetes/drained/ID` | empty; the machine's pods have left, and it takes no new pods yet | |
+//! | `/_rmachine/kubernetes/restart` | the address of the manager whose turn it is to start its API server | |
+//!
+//! The key `restart` is attached to a lease. Its value is empty if release 0.3.0 wrote it.
 
 use std::net::{Ipv4Addr, SocketAddrV4};
 use std::time::Duration;

@@ -13,8 +13,8 @@ use crate::engine::{Engine, EngineError, Result, found, invalid};
 
 /// How long a pull may go without progress.
 const STALL_TIMEOUT: Duration = Duration::from_secs(300);
-/// How much earlier than a task's request a pull may have begun for the task to still reuse its result. An older pull
-/// may have missed a push to the tag.
+/// A task reuses the result of a pull that began at most this long before the task needed the image. An older pull may
+/// have missed a push to the tag.
 const SAME_TIME: Duration = Duration::from_millis(250);
 
 /// The result of ensuring an image. `Ok(Some(error))` means that the pull failed but the machine already had the image.

@@ -72,7 +72,8 @@ pub struct File {
     pub mode: u32,
 }
 
-/// A plain container's request for an address in an attachable network, held until the request is deleted.
+/// A plain container's request for an address in an attachable network. The address stays allocated until the request
+/// is deleted.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct AttachRequest {

@@ -174,7 +174,7 @@ pub struct Driver {
     pub options: Labels,
 }
 
-/// A health check, in the shape of a container's.
+/// A health check, in the same format as in Docker's container API.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Healthcheck {

@@ -71,7 +71,7 @@ pub struct Endpoint {
 pub enum Owner {
     /// A task of a service.
     Task { service_id: String, task_id: String },
-    /// A plain container, by the key of its request.
+    /// A plain container, identified by the key of its attach request.
     Container { request: String },
     /// A machine's load balancer. Each machine has one in the ingress network, and one in every network where it has
     /// another endpoint.

@@ -160,7 +160,7 @@ pub struct NetworkSpec {
     pub labels: Labels,
 }
 
-/// The node-local network that holds the settings.
+/// The node-local network from which a network takes its settings.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct ConfigFrom {

@@ -52,7 +52,7 @@ pub struct SwarmSpec {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Orchestration {
-    /// Tasks kept per slot. Negative keeps all.
+    /// The number of tasks to keep per slot. A negative value keeps all tasks.
     #[serde(skip_serializing_if = "is_zero")]
     pub task_history_retention_limit: Option<i64>,
 }

@@ -1,4 +1,4 @@
-//! Derives Docker's events of scope `swarm` from changes, and keeps the latest.
+//! Derives Docker's events of scope `swarm` from changes to the state, and keeps the most recent events.
 
 use std::collections::VecDeque;
 
@@ -40,7 +40,7 @@ impl Log {
     }
 }
 
-/// An object's name and the attributes whose changes events show.
+/// An object's name, and the attributes that an event reports when they change.
 type Facts = (String, Vec<(&'static str, String)>);
 
 /// The event for a change that is about to be applied.

@@ -50,7 +50,7 @@ impl Control {
         .await
     }
 
-    /// Sets the role of a node, if there is one, without checks.
+    /// Sets the role of a machine's node without validating the change. Does nothing if the machine is not a node.
     pub async fn set_role(&self, machine: &str, role: NodeRole) -> Result<()> {
         self.write(&mut |state| {
             let node = state.nodes.get(machine).filter(|node| node.spec.role != role);

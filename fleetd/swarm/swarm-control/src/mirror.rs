@@ -82,8 +82,8 @@ impl Control {
         mirror.revision = mirror.revision.max(batch.revision);
     }
 
-    /// Waits until the copy is loaded and has reached `revision`, which must be that of a write below [`keys::STATE`].
-    /// Callers set the deadline.
+    /// Waits until the copy of the state is loaded and has reached `revision`. This must be a revision at which a key
+    /// below [`keys::STATE`] was written. The caller sets the deadline.
     pub(crate) async fn catch_up(&self, revision: i64) {
         // `self` holds the sender, so the channel cannot close.
         let _ = self.mirror.subscribe().wait_for(|mirror| mirror.revision >= revision.max(1)).await;

@@ -29,7 +29,8 @@ impl PublicKeys {
         }
     }
 
-    /// The keys to publish and to withdraw, by machine.
+    /// Returns the machines whose published key is out of date, each with the key to publish, or `None` if its key must
+    /// be withdrawn.
     pub(crate) fn changes(&self, state: &State) -> Vec<(&str, Option<&String>)> {
         let desired = |machine: &String| {
             if state.nodes.contains_key(machine) { self.announced.get(machine) } else { None }

@@ -36,7 +36,7 @@ const TOO_SLOW: &str = "The swarm's store has a leader, but did not finish the r
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 /// How long [`Control::read_unless_leaderless`] waits before each check for a leader. It allows for an election.
 const LEADER_CHECK_INTERVAL: Duration = Duration::from_secs(5);
-/// How long the lock of a node outlives a manager that fails.
+/// The TTL of a node's lock, which is how long the lock can remain after the manager that holds it has failed.
 const LOCK_TTL: Duration = Duration::from_secs(10);
 
 /// The message for a full store, with its cause and remedy.
@@ -64,7 +64,8 @@ impl Control {
         }
     }
 
-    /// Queries this manager's own member, which is the first endpoint. The client may have switched to a lost member.
+    /// Waits until the store reports that it has no leader. This queries the manager's own store member (the first
+    /// endpoint) directly, because the client may have switched to a member that is unreachable.
     async fn until_store_reports_no_leader(&self) {
         let own_member = self.client.pinned(0);
         loop {
@@ -128,7 +129,8 @@ impl Control {
         if serial.is_some_and(|pair| pair.value == mark) { Ok(true) } else { Err(unanswered) }
     }
 
-    /// Does `work` while no manager removes or promotes this machine.
+    /// Runs `work` while holding the lock of `machine`, so that no other request removes or promotes that machine
+    /// meanwhile.
     pub(crate) async fn with_node_locked(
         &self,
         machine: &str,
@@ -184,7 +186,7 @@ impl Control {
         Ok(response.succeeded)
     }
 
-    /// Waits until the copy contains the latest write of a key.
+    /// Waits until this manager's copy of the state contains the latest write to `key`.
     pub(crate) async fn synchronise(&self, key: &'static str) -> Result<()> {
         self.with_deadline(async {
             let pair = until_answered(|| self.client.get(key)).await.map_err(store_error)?;

@@ -8,7 +8,8 @@ use swarm_api::{ApiError, NetworkSpec, NodeRole, Plugin};
 use crate::State;
 use crate::admit::Result;
 
-/// The message for a node that cannot encrypt. It follows the node's name.
+/// The end of the message about a node that cannot encrypt. The caller puts a subject, such as the node's name, before
+/// it.
 pub(crate) const UNABLE: &str =
     "cannot encrypt overlay traffic: it needs the kernel module wireguard and a current release";
 

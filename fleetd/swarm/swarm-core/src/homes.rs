@@ -46,7 +46,8 @@ pub(crate) struct Location {
     pub(crate) machine: String,
     /// The node's host name, which messages need even after the node was removed.
     pub(crate) hostname: String,
-    /// The name of each volume or directory, by its source in the spec, which may be a template.
+    /// Maps each mount's source in the spec to the actual name of the volume or directory. The source may be a
+    /// template.
     volumes: BTreeMap<String, String>,
 }
 
@@ -101,8 +102,9 @@ pub(crate) fn location<'h>(state: &State, homes: &'h Homes, task: &TaskRecord) -
     home.former.iter().chain([&home.present]).rfind(|it| it.has_data_of(state, task))
 }
 
-/// Returns the location where a removed service has left a named volume that this task mounts, as happens when a
-/// service is renamed. Only the removed service's slot with the same number is considered.
+/// Looks for a named volume of this task among the volumes that removed services have left behind, and returns its
+/// location. This finds the data of a service that was renamed. Only slots with the same number as the task's slot are
+/// considered.
 fn inherited<'h>(state: &State, homes: &'h Homes, task: &TaskRecord) -> Option<&'h Location> {
     if !has_data(state, task) {
         return None;

@@ -30,7 +30,7 @@ pub struct ServiceRecord {
     pub generation: u64,
     /// A digest of the fields whose change requires new tasks.
     pub fingerprint: String,
-    /// The reason for the rollback, if this generation is one.
+    /// The reason for the rollback, if a rollback created this generation.
     pub rollback: Option<String>,
 }
 
@@ -127,7 +127,7 @@ impl std::fmt::Display for Slot {
     }
 }
 
-/// A task, as the leader decided it.
+/// The stored record of a task, which holds the leader's decisions about it.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct TaskRecord {
@@ -222,7 +222,7 @@ pub struct NodeHealth {
     pub draining: bool,
 }
 
-/// A request for an address with the response that it got.
+/// An attach request, together with the leader's response to it.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct GrantRecord {
     pub request: AttachRequest,

@@ -56,7 +56,8 @@ impl<'a> Context<'a> {
         expand("hostname", &mut container.hostname)
     }
 
-    /// Expands a secret or config, given the content of the task's secrets and configs by target.
+    /// Expands the templates in a secret or config. `secrets` and `configs` hold the content of the task's secrets and
+    /// configs, keyed by target name.
     pub fn expand_file(&self, text: &str, secrets: &Labels, configs: &Labels) -> Result<String, String> {
         let mut container = self.task.spec.container_spec.clone().unwrap_or_default();
         self.expand_container(&mut container)?;

@@ -4,7 +4,7 @@ use swarm_api::{Mount, MountType, ServiceSpec, TaskSpec, UpdateOrder};
 
 use crate::Mode;
 
-/// The label of a service that chooses its [`Policy`].
+/// The service label that selects the volume [`Policy`].
 pub(crate) const LABEL: &str = "rmachine.volumes";
 /// The values of the volume option `type` that store no data on the node.
 const NOT_LOCAL: [&str; 9] = ["9p", "ceph", "cifs", "glusterfs", "nfs", "nfs4", "smb3", "tmpfs", "virtiofs"];
@@ -58,7 +58,8 @@ fn is_local_volume(mount: &Mount) -> bool {
     mount.kind == MountType::Volume && is_local && !is_new_for_each_task
 }
 
-/// Why the label would not have the effect that its user expects.
+/// Returns an error message if the spec's `rmachine.volumes` label is invalid, or would not have the effect that the
+/// user expects.
 pub(crate) fn objection_to_label(spec: &ServiceSpec) -> Option<String> {
     let template = &spec.task_template;
     if template.container_spec.iter().any(|container| container.labels.contains_key(LABEL)) {

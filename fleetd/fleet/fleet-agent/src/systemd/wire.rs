@@ -281,7 +281,7 @@ impl Reader<'_> {
         fields(self)
     }
 
-    /// The elements of an array of structures.
+    /// Reads an array of structures, calling `one` to read each element.
     pub(super) fn structures<T>(
         &mut self,
         mut one: impl FnMut(&mut Self) -> Result<T, Malformed>,

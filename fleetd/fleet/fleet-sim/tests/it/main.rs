@@ -33,7 +33,8 @@ fn the_scheduler_alone_is_measured_by_what_it_places() {
     assert!(placements_per_second(50, 500) > 0.0);
 }
 
-/// `FLEET_TEST_SEED` repeats a run, `FLEET_TEST_CHAOS_S` makes it longer.
+/// Runs a fleet while injecting faults into its connections to the store. Set `FLEET_TEST_SEED` to repeat a run, and
+/// `FLEET_TEST_CHAOS_S` to choose for how many seconds faults are injected.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn ways_to_the_store_may_fail_as_they_like() {
     let Some(etcd) = Etcd::start() else { return };

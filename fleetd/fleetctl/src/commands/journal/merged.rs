@@ -188,7 +188,8 @@ async fn read(
         .map_err(CliError::from)
 }
 
-/// An entry's time and its line.
+/// Parses a journal entry from JSON. Returns its timestamp in microseconds, and the line to print in the format
+/// `output`.
 fn render(json: &str, source: &Source, output: &str) -> Option<(i64, String)> {
     let entry: Entry = serde_json::from_str(json).ok()?;
     let micros: i64 = entry.micros.parse().ok()?;

@@ -68,8 +68,8 @@ pub(crate) async fn until_moved(config: &Config) {
     }
 }
 
-/// Returns the address that fleetd may change, or `None` if the daemons were configured by hand or a flag or variable
-/// overrides it.
+/// Returns the machine's address if fleetd may change it. Returns `None` if the daemons were configured by hand, or if
+/// a flag or an environment variable overrides the address.
 fn movable_address(config: &Config) -> Option<Ipv4Addr> {
     let address = config.public_ip.parse().ok()?;
     (super::is_managed(config) && settings::address() == Some(address)).then_some(address)

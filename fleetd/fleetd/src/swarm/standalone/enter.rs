@@ -187,7 +187,7 @@ pub(super) async fn read(request: &http::Request<Bytes>) -> Result<EntryRequest>
     shared_network::translate(&mut entry).await.map(|()| entry)
 }
 
-/// Joins through any member in `order`, dropping members that belong to other swarms.
+/// Joins the swarm through any of `order.members`. Members that belong to other swarms are dropped from that list.
 async fn join_any(order: &mut JoinOrder<'_>) -> Result<Joined, JoinError> {
     loop {
         match fleet_join::join(order).await {

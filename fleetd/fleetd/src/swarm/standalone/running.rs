@@ -92,7 +92,7 @@ impl Running {
         Ok(Self { state, unlock_key, directories, config, session, node, kvd, ports, stores, written })
     }
 
-    /// Changes the state, on the disk first.
+    /// Applies `change` to the node's state. The new state is saved to disk before it takes effect.
     pub(super) fn update(&mut self, change: impl FnOnce(&mut NodeState)) -> Result<()> {
         let mut next = self.state.clone();
         change(&mut next);

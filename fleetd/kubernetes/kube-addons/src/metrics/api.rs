@@ -1,4 +1,5 @@
-//! The routes of the metrics API. The API server selects the nodes or pods, and their kubelets add the usage.
+//! The routes of the metrics API. The selected nodes or pods are fetched from the API server, and their usage is
+//! fetched from the kubelets.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

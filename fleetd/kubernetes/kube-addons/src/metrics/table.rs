@@ -38,7 +38,7 @@ pub(super) fn of(answer: Value, query: &str) -> Value {
     json!({"apiVersion": VERSION, "kind": "Table", "metadata": {}, "columnDefinitions": columns, "rows": rows})
 }
 
-/// A node's usage, or that of all containers of a pod.
+/// Returns a node's usage of `resource` or, for a pod, the total usage of its containers.
 fn total(item: &Value, resource: &str, unit: &str) -> String {
     let parts = item["containers"].as_array().map_or(std::slice::from_ref(item), Vec::as_slice);
     let amount = |part: &Value| part["usage"][resource].as_str()?.strip_suffix(unit)?.parse::<u128>().ok();

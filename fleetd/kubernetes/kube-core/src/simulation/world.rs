@@ -23,7 +23,7 @@ pub(super) struct Node {
     pub(super) state: Observation,
     pub(super) units: BTreeMap<Program, Unit>,
     pub(super) is_off: bool,
-    /// How long its API server takes to get ready.
+    /// How long the node's API server takes to become ready.
     pub(super) start_seconds: u64,
     pub(super) starting_since: Option<u64>,
     pub(super) pass: Option<Pass>,
@@ -147,7 +147,7 @@ impl World {
         }
     }
 
-    /// Demotes a manager, unless no other running manager has the newest settings, the secrets and the programs.
+    /// Demotes a manager, but only if another running manager has the newest settings, the secrets and the programs.
     pub(super) fn demote(&mut self, at: usize) {
         if (0..self.nodes.len()).any(|other| other != at && self.has_everything(other)) {
             self.disturb(format!("demote {at}"));

@@ -104,7 +104,8 @@ impl Admission {
     }
 }
 
-/// Whether the kernel has the rules for a pod whose namespace has the `current` policies.
+/// Checks that the kernel has up-to-date rules for the pod in `claim`. `current` holds the latest policies of the pod's
+/// namespace.
 fn check(outcome: &Outcome, claim: &Claim, current: &Snapshot<Watched<Policy>>) -> Result<(), String> {
     let applied = outcome.as_ref()?;
     if !applied.policies.iter().filter(|it| it.metadata().namespace == claim.namespace).eq(current.iter()) {

@@ -20,7 +20,7 @@ const FILTERS_BRIDGES: &str = "/proc/sys/net/bridge/bridge-nf-call-iptables";
 /// What the kernel's rules were compiled from.
 pub(super) struct Applied {
     pub(super) policies: Snapshot<Watched<Policy>>,
-    /// The pods that have their rules. `None` if there are no rules at all.
+    /// The pods whose rules are installed, or `None` if there are no rules at all.
     pub(super) claims: Option<Vec<Claim>>,
 }
 
@@ -30,7 +30,7 @@ pub(super) struct Enforcer {
 }
 
 enum State {
-    /// An earlier process may have left rules.
+    /// It is not known which rules are installed, because an earlier process may have left some behind.
     Unknown,
     Absent,
     Present(Installed),

@@ -53,7 +53,8 @@ fn endpoint(number: u8, node: &str, ready: bool, terminating: bool) -> Value {
     json!({"addresses": [format!("10.244.0.{number}")], "nodeName": node, "conditions": conditions})
 }
 
-/// The last bytes of the addresses for the policies `Cluster` and `Local`.
+/// Returns the endpoints that are chosen under the traffic policies `Cluster` and `Local`. Each endpoint is represented
+/// by the last byte of its address.
 fn chosen(endpoints: &[Value]) -> [Vec<u8>; 2] {
     let port = proxied(&[service("web", 1, 80)], endpoints).0.ports.remove(0);
     assert!(port.cluster.iter().all(|target| target.address.port() == 22), "the port of the same name");

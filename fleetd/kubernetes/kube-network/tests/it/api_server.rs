@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex};
 
 use serde_json::{Value, json};
 
-/// Kind, API version and the end of the path.
+/// The supported kinds of object, each with its API version and the suffix of its URL path.
 const KINDS: [(&str, &str, &str); 7] = [
     ("Namespace", "v1", "/namespaces"),
     ("Pod", "v1", "/pods"),

@@ -123,7 +123,7 @@ impl Rig {
         Some(rig)
     }
 
-    /// Runs the crate on each node, and waits for its routes.
+    /// Starts `kube_network::run` on each node, and waits until the nodes have their routes.
     pub(crate) fn start(&mut self, service_range: &str) {
         self.launch(&|node, caches| kube_network::run(node.settings(service_range), caches));
     }

@@ -91,7 +91,7 @@ fn problem(reason: String, failed: bool) -> Problem {
 }
 
 impl Daemon {
-    /// Waits until the machine has its cluster certificate.
+    /// Creates the daemon's state, after waiting until the machine has its cluster certificate.
     async fn new() -> Result<Self> {
         let mut notes = Notes::default();
         let since = Instant::now();

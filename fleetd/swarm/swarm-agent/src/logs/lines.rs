@@ -19,7 +19,7 @@ pub(super) struct Format {
 }
 
 impl Format {
-    /// Removes the complete lines from `buffer` and returns them as the client gets them.
+    /// Removes the complete lines from `buffer`, and returns them formatted for the client.
     pub(super) fn take_lines(&self, buffer: &mut BytesMut, source: &LogSource, at_end: bool) -> Vec<u8> {
         let LogSource { node, service, task, .. } = source;
         let context = format!(

@@ -8,7 +8,8 @@ use tokio::sync::watch;
 
 use crate::retry;
 
-/// Whether a swarm that this host starts at this data path address encrypts its networks by default. Blocking.
+/// Returns whether a new swarm created on this host encrypts its networks by default. It does if the data path address
+/// `address` is public and the kernel supports WireGuard. This call blocks.
 pub fn encrypts_by_default(address: std::net::IpAddr) -> bool {
     is_public(address) && has_wireguard()
 }

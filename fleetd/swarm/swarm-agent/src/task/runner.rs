@@ -21,7 +21,7 @@ use crate::container::Container;
 use crate::engine::{EngineError, Result, invalid};
 use crate::{Agent, DRAIN, RETRY, images, network, retry};
 
-/// How long managers may fail to send a secret before the task fails.
+/// How long to retry fetching a secret from the managers before the task fails.
 const SECRET_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// What the supervisor knows of a task.
@@ -230,7 +230,7 @@ impl Runner {
         Ok(())
     }
 
-    /// Abandons `work` when the task is to be shut down.
+    /// Runs `work`, but cancels it and returns `None` if the task is to be shut down or loses its assignment.
     async fn unless_cancelled<T>(&self, work: impl Future<Output = Result<T>>) -> Result<Option<T>> {
         let mut input = self.input.clone();
         let is_cancelled =

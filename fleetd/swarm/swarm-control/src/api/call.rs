@@ -28,7 +28,7 @@ impl Call {
         }
     }
 
-    /// The version of the object that an update was made from.
+    /// Parses the `version` query parameter, which names the object version on which an update is based.
     pub(super) fn version(&self, kind: &str) -> Result<u64> {
         let text = self.query.text("version");
         text.parse().map_err(|_| {

@@ -76,7 +76,8 @@ pub(super) async fn remove(control: &Control, kind: FileKind, term: &str) -> Res
     Ok(empty(StatusCode::NO_CONTENT))
 }
 
-/// Takes the content out of the spec, which is stored unsealed.
+/// Parses the body into a spec and its decoded content. The content is removed from the spec, because the spec is
+/// stored unencrypted.
 fn spec_and_content(call: &Call) -> Result<(SecretSpec, Vec<u8>)> {
     let mut spec: SecretSpec = call.body()?;
     let content = STANDARD.decode(std::mem::take(&mut spec.data).replace(['\r', '\n'], ""));

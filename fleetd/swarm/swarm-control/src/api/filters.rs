@@ -30,7 +30,7 @@ impl Filters {
         self.by_key.get(key).map_or(&[], Vec::as_slice)
     }
 
-    /// Replaces the values of a key, such as names by ids.
+    /// Maps each value of the filter `key` through `resolve`, for example to turn names into ids.
     pub(super) fn resolve(&mut self, key: &str, resolve: impl Fn(&str) -> Result<String>) -> Result<()> {
         for value in self.by_key.get_mut(key).into_iter().flatten() {
             *value = resolve(value)?;

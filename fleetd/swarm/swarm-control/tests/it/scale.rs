@@ -8,8 +8,8 @@ use swarm_core::State;
 
 use crate::swarm::{LONG, Swarm, post, running, service, until};
 
-/// The lease TTL that real agents use. Machines that the test does not give this TTL get a long one, so that none is
-/// lost when the computer is busy.
+/// The lease TTL that real agents use. The test gives it to the machine that is meant to be lost. The other machines
+/// get a long TTL, so that they do not expire when the computer is busy.
 const AGENT_TTL: Duration = Duration::from_secs(5);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -28,7 +28,7 @@ impl Reference<'_> {
     }
 }
 
-/// The secrets, then the configs, of a template.
+/// Returns a task spec's references to secrets, followed by its references to configs.
 pub fn references(spec: &TaskSpec) -> impl Iterator<Item = Reference<'_>> {
     spec.container_spec.iter().flat_map(|container| {
         let secrets =

@@ -23,7 +23,8 @@ fn require(condition: bool, message: impl std::fmt::Display) -> Result<()> {
     if condition { Ok(()) } else { Err(ApiError::invalid(message)) }
 }
 
-/// Whether `text` consists of letters and digits, with only the characters of `signs` between them.
+/// Returns whether `text` starts and ends with a letter or digit, and contains only letters, digits and the characters
+/// in `signs`.
 fn is_name(text: &str, signs: &str) -> bool {
     let alphanumeric = |c: char| c.is_ascii_alphanumeric();
     text.starts_with(alphanumeric)

@@ -64,7 +64,8 @@ impl Absences {
     }
 }
 
-/// The only place where a task may run, if its data binds it to one.
+/// Returns the location of a task's data if the task must run there, or `None` if its data does not restrict its
+/// placement.
 pub(super) fn required_location<'a>(pass: &Pass<'a>, task: &TaskRecord) -> Option<&'a Location> {
     let state = pass.state;
     let location = homes::location(state, pass.homes, task)?;

@@ -63,7 +63,7 @@ impl Drains {
     }
 }
 
-/// The index and the machine of a slot's task that still runs on a drained node.
+/// Finds the task in a slot that still runs on a drained node, and returns the task's index and machine.
 fn drained_task<'t>(state: &State, tasks: &'t [Task<'_>]) -> Option<(usize, &'t str)> {
     tasks.iter().enumerate().filter(|(_, task)| task.is_live()).find_map(|(index, task)| {
         let machine = task.machine.as_deref()?;

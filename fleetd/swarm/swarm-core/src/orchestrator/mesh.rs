@@ -78,9 +78,10 @@ impl<'a> Mesh<'a> {
         released
     }
 
-    /// Withdraws the ingress balancer of a node that is out of contact, once another node's task releases its ingress
-    /// address. Other nodes then drop the traffic that the absent node forwards until it is back. Such a node still
-    /// forwards clients to outdated addresses, which may by now belong to a different service.
+    /// Withdraws the ingress balancer of an out-of-contact node once a task on another node releases an ingress
+    /// address. The absent node would keep forwarding clients to that address, which may by then belong to a different
+    /// service. After the withdrawal, the other nodes drop the traffic that the absent node forwards, until that node
+    /// is back in contact.
     fn fence_stale_balancers(&mut self) {
         let state = self.state;
         let Some(ingress) = state.ingress() else { return };

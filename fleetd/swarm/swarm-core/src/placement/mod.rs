@@ -28,7 +28,8 @@ use swarm_api::GenericResource;
 pub struct Search<'s, 'a> {
     request: &'s Request,
     eligible: Vec<Entry<'s, 'a>>,
-    /// Copies in each branch of the tree that the spread preferences form.
+    /// The number of copies of the container in each branch of the spread tree. The spread preferences divide the
+    /// machines into these branches.
     branch_copies: Vec<usize>,
     obstacles: Vec<Obstacle>,
 }

@@ -63,7 +63,7 @@ pub(super) fn fixed_ports(task: &TaskRecord) -> impl Iterator<Item = (Protocol, 
     task.host_ports.iter().map(|port| (port.protocol, port.published_port)).filter(|(_, number)| *number != 0)
 }
 
-/// The volume and log drivers of a task that not every engine has.
+/// Returns the volume and log drivers that a task needs, omitting the drivers that every engine has.
 pub(crate) fn drivers(spec: &TaskSpec) -> Vec<Plugin> {
     let mounts = spec.container_spec.iter().flat_map(|container| &container.mounts);
     let volumes =

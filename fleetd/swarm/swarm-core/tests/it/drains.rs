@@ -5,7 +5,7 @@ use swarm_api::TaskState::{Failed, Running, Starting};
 
 use crate::world::{World, replicas, volume};
 
-/// Four replicas on `m0`, and an empty `m1`.
+/// Creates a swarm with four replicas on the machine `m0` and none on `m1`.
 fn crowded(order: &str, parallelism: u64, more: Value) -> World {
     let mut world = World::new(1);
     let settings = json!({

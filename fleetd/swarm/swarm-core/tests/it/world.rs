@@ -205,7 +205,7 @@ impl World {
         tasks
     }
 
-    /// The containers that run, sorted: `IMAGE@MACHINE ...`.
+    /// Lists a service's running tasks as `IMAGE@MACHINE`, sorted and separated by spaces.
     pub(crate) fn running(&self, name: &str) -> String {
         let describe = |task: &TaskRecord| {
             format!("{}@{}", task.spec.container_spec.as_ref().unwrap().image, task.machine.as_ref().unwrap())
@@ -223,7 +223,8 @@ impl World {
         self.run_checking(seconds, |_| ());
     }
 
-    /// Runs the simulation with `check`, at four ticks a second. A container advances by one state per tick.
+    /// Runs the simulation at four ticks a second, and calls `check` after each tick. A container advances by one state
+    /// per tick.
     pub(crate) fn run_checking(&mut self, seconds: usize, mut check: impl FnMut(&mut Self)) {
         for _ in 0..seconds * 4 {
             self.now = self.now + SECOND / 4;

@@ -47,7 +47,7 @@ impl Dice {
     }
 }
 
-/// What is wrong with a machine, or the store, and until when.
+/// An injected fault. Each variant holds the name of the affected machine, or `kv` for the store.
 enum Fault {
     Partition(String),
     Deaf(String),

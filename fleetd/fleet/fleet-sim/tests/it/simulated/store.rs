@@ -44,13 +44,13 @@ impl Core {
         pair.map(|pair| String::from_utf8_lossy(&pair.value).into_owned()).unwrap_or_default()
     }
 
-    /// Whether a key was deleted after that revision.
+    /// Returns whether `key` was deleted after `revision`.
     pub(crate) fn was_deleted_since(&self, key: &str, revision: i64) -> bool {
         let events = self.events(revision + 1, key.as_bytes(), &[]);
         events.iter().any(|event| event.r#type == EventType::Delete as i32)
     }
 
-    /// Events from a revision on that concern a range.
+    /// Returns the events for the key range given by `key` and `end`, starting at the revision `from`.
     pub(crate) fn events(&self, from: i64, key: &[u8], end: &[u8]) -> Vec<Event> {
         let of_pair = |event: &Event| event.kv.as_ref().map_or(0, |pair| pair.mod_revision);
         let at = self.history.partition_point(|event| of_pair(event) < from);

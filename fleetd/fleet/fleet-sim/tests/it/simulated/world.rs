@@ -21,7 +21,7 @@ const TTL: Duration = Duration::from_secs(5);
 /// The request timeout, which is as short as the daemon's.
 const REQUEST_LIMIT: Duration = Duration::from_secs(2);
 
-/// What all machines did.
+/// The state that the simulated machines share, including the store and the record of their units.
 #[derive(Clone)]
 pub(crate) struct World {
     pub(crate) store: Store,
