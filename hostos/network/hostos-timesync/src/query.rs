@@ -39,7 +39,7 @@ pub enum QueryError {
         /// The error of the socket.
         source: io::Error,
     },
-    /// No server responds.
+    /// The server did not respond.
     #[error("{server} does not answer")]
     Silent {
         /// The server that did not respond.

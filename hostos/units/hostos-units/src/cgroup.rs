@@ -15,7 +15,8 @@ pub(crate) struct Cgroups {
     root: Option<PathBuf>,
     pub(crate) events: Inotify,
     watches: HashMap<WatchDescriptor, UnitId>,
-    /// The controllers that have already been enabled, each with the cgroup directory for whose children it is enabled.
+    /// The controllers that are already enabled. Each pair is a cgroup directory and a controller that is enabled for
+    /// that cgroup's children.
     enabled: HashSet<(PathBuf, &'static str)>,
     default_tasks: String,
 }
@@ -23,7 +24,7 @@ pub(crate) struct Cgroups {
 const CONTROLLERS: [&str; 5] = ["cpu", "memory", "pids", "io", "cpuset"];
 
 impl Cgroups {
-    /// Uses the directory if it is a cgroup v2 that can be written.
+    /// Creates the cgroup manager. It uses `root` only if that directory is a writable cgroup v2.
     pub(crate) fn new(root: Option<&Path>) -> io::Result<Self> {
         let usable = |root: &&Path| {
             root.join("cgroup.procs").exists() && fs::create_dir_all(root.join("system.slice")).is_ok()

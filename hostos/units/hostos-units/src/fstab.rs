@@ -181,7 +181,8 @@ pub(crate) fn unescape(field: &str) -> String {
 mod tests {
     use super::*;
 
-    /// The expected names and links are the output of systemd-fstab-generator 252 for the same lines.
+    /// Checks the conversion of fstab lines to units. The expected names and links are the output of
+    /// systemd-fstab-generator 252 for the same lines.
     #[test]
     fn lines_become_units() {
         let dir = tempfile::tempdir().expect("temp dir");

@@ -57,7 +57,7 @@ impl Identity {
     }
 }
 
-/// Returns whether the service has a user of its own, and not only groups.
+/// Returns whether the service sets its user, with `User=` or `DynamicUser=`. Setting only groups does not count.
 pub(crate) fn names_user(exec: &ExecConfig) -> bool {
     exec.user.is_some() || exec.dynamic_user
 }

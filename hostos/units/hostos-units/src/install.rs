@@ -68,7 +68,8 @@ fn links(base: &Path, name: &UnitName, config: &InstallConfig, path: &Path) -> V
     found
 }
 
-/// Enables units by name or by the absolute path of their file. A file outside of the unit directories is linked there.
+/// Enables units by name or by the absolute path of their file. If a file is outside the unit directories, a symlink to
+/// it is first created in a unit directory.
 pub(crate) fn enable_files(
     options: &Options,
     units: &[String],
@@ -453,7 +454,8 @@ mod tests {
         assert_eq!(state_of("m.service"), None);
     }
 
-    /// The lines are like Ignition's, and the expected result is that of `systemctl preset-all` in systemd 252.
+    /// Checks that preset lines, like the lines that Ignition writes, can name instances of a template. The expected
+    /// result comes from `systemctl preset-all` in systemd 252.
     #[test]
     fn presets_name_instances() {
         let temp = tempfile::tempdir().expect("temp dir");

@@ -134,7 +134,7 @@ impl Log {
         }
     }
 
-    /// Syncs the journal if that is due, or else schedules it.
+    /// Syncs the journal if a sync is due. If there are unsynced records and no sync is scheduled, schedules a sync.
     pub(crate) fn sync_if_due(&mut self) {
         let now = crate::clock::now();
         if self.sync_at.take_if(|at| *at <= now).is_some() {

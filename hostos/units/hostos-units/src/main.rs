@@ -1,5 +1,5 @@
-//! Runs a supervisor as an ordinary process below one directory, or one of its applets: for trying
-//! units out, and for tests. On a machine, `hostos-init` drives the library instead.
+//! A program for tests and for trying units out. It runs either an applet or a supervisor. The supervisor runs as an
+//! ordinary process that keeps its files in one directory. On a machine, `hostos-init` drives the library instead.
 
 use std::ffi::OsString;
 use std::io::Write as _;

@@ -103,7 +103,7 @@ struct Data {
     inheritable: u32,
 }
 
-/// Gives the program these capabilities although it is not root.
+/// Raises the ambient capabilities in `set`, so that the program has them without running as root.
 pub(crate) fn raise_ambient(set: u64) -> Result<(), i32> {
     const VERSION_3: u32 = 0x2008_0522;
     let header = Header { version: VERSION_3, pid: 0 };

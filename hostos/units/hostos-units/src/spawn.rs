@@ -27,7 +27,7 @@ pub(crate) struct Plan {
     pub(crate) environment: Vec<CString>,
     /// The code with which the child must exit, if preparation failed.
     pub(crate) fails: Option<i32>,
-    /// `cgroup.procs` to join.
+    /// The `cgroup.procs` file of the cgroup that the child joins.
     pub(crate) cgroup: Option<PathBuf>,
     pub(crate) stdin: Option<OwnedFd>,
     pub(crate) stdout: Option<OwnedFd>,

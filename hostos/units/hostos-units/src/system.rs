@@ -52,7 +52,7 @@ pub(crate) struct System {
     /// The directories made for `PrivateTmp=`.
     pub(crate) private_tmp: BTreeMap<UnitName, PathBuf>,
     pub(crate) dynamic_users: DynamicUsers,
-    /// Submitted units that have just become inactive or failed.
+    /// The names of the units that have just become inactive or failed, limited to units whose file a client submitted.
     pub(crate) stopped: Vec<String>,
     pub(crate) listener: Option<Box<dyn FnMut(&Event)>>,
 }

@@ -1,8 +1,9 @@
 //! Detects the hypervisor or container manager, using the names of `ConditionVirtualization=`.
 //!
-//! Some hypervisors can show another hypervisor's CPU signature, such as KVM's, so their name in the firmware tables
-//! decides. For all others, the CPU's signature takes precedence, because users can put anything into the firmware
-//! tables. An Arm CPU has no signature, and an Arm machine without UEFI has a device tree instead of firmware tables.
+//! Some hypervisors can present another hypervisor's CPU signature, such as KVM's. They are therefore identified by the
+//! vendor name in the firmware tables. For all other hypervisors, the CPU's signature takes precedence, because users
+//! can put anything into the firmware tables. An Arm CPU has no signature, and an Arm machine without UEFI has a device
+//! tree instead of firmware tables.
 
 use std::ffi::OsString;
 use std::fs;

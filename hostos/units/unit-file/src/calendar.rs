@@ -17,7 +17,7 @@ pub struct Calendar {
     years: Field,
     months: Field,
     days: Field,
-    /// Days count from the end of the month.
+    /// Whether days are counted from the end of the month.
     from_end: bool,
     hours: Field,
     minutes: Field,

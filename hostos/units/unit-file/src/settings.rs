@@ -1,7 +1,7 @@
 //! Lists the settings that systemd 252 knows, and suggests corrections for misspelt names.
 //!
-//! The supervisor (`hostos-units`) decides whether a setting has an effect. Its tables are tested against the same
-//! list.
+//! The supervisor (`hostos-units`) decides whether a setting has an effect. The supervisor's tables of settings are
+//! tested against this module's list.
 
 /// A line for each section: its name, `: `, and its settings, separated by blanks. Lines that begin with `#` are
 /// comments.

@@ -13,7 +13,7 @@ pub struct Specifiers {
     pub host_name: String,
     /// `%v`, kernel release.
     pub kernel: String,
-    /// `%a`, architecture in systemd's words (`x86-64`).
+    /// The architecture (`%a`) as systemd names it, such as `x86-64`.
     pub architecture: String,
     /// Fields of os-release for `%o %w %W %A %B %M`: ID, VERSION_ID, VARIANT_ID, IMAGE_VERSION,
     /// BUILD_ID, IMAGE_ID.
@@ -44,7 +44,7 @@ pub struct Specifiers {
     pub tmp_dir: String,
     /// The directory for persistent temporary files (`%V`).
     pub var_tmp_dir: String,
-    /// `%y`, path of the unit's fragment.
+    /// The path of the unit's main file (`%y`).
     pub fragment: String,
 }
 

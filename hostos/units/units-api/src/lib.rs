@@ -36,8 +36,9 @@ pub const TRANSIENT_KEY: &str = "X-RemoveWhen";
 /// Longest line either side accepts, in bytes.
 pub const LONGEST_LINE: usize = 4 * 1024 * 1024;
 
-/// The prefix of a warning about an invalid setting, which follows the file name and line number. The protocol carries
-/// warnings as plain text, so clients recognise such a warning by this prefix. The prefix must not change.
+/// The prefix that marks a warning about an invalid setting. In the warning, it comes after the file name and line
+/// number. The protocol carries warnings as plain text, so clients recognise such a warning by this prefix. The prefix
+/// must not change.
 pub const INVALID_SETTING_PREFIX: &str = "could not read";
 
 /// A request from a client, sent as one line.
@@ -50,11 +51,11 @@ pub struct Request {
     pub method: Method,
 }
 
-/// How new jobs deal with queued ones that contradict them.
+/// What happens when new jobs conflict with jobs that are already queued.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum JobMode {
-    /// New jobs replace contradicting queued ones.
+    /// New jobs replace the queued jobs that they conflict with.
     #[default]
     Replace,
     /// The request fails if it conflicts with a queued job.
@@ -176,7 +177,7 @@ fn all() -> String {
 pub struct JobRequest {
     /// The unit names. Except in a start request, a glob matches loaded units.
     pub units: Vec<String>,
-    /// What to do about contradicting jobs.
+    /// What to do if the new jobs conflict with queued jobs.
     #[serde(default)]
     pub mode: JobMode,
     /// Answer only when the jobs have ended.
@@ -219,7 +220,7 @@ pub struct Answer {
     /// The error, if the request failed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub error: Option<WireError>,
-    /// Whether a request that returns no data succeeded.
+    /// True if the request succeeded and is of a kind that returns no data.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub ok: bool,
     /// States of units.
@@ -276,7 +277,7 @@ pub enum ErrorKind {
     BadUnit,
     /// The jobs conflict with each other or with queued jobs.
     Conflict,
-    /// A name is not a unit name, or a template where an instance is needed.
+    /// A name is not a valid unit name, or it names a template where an instance is needed.
     BadName,
     /// The unit does not support the operation, such as a reload without `ExecReload=`.
     NotApplicable,

@@ -16,7 +16,7 @@ use crate::ids::{JobId, UnitId};
 pub enum Effect<'a> {
     /// Write to the journal. `unit` is empty if the message is not about a unit.
     Log { priority: u8, unit: &'a str, message: &'a str },
-    /// Report to the supervisor's owner and its subscribers.
+    /// Report an event to the program that runs the supervisor, and to subscribed clients.
     Emit(&'a Event),
     /// Report to the clients that wait for this job.
     ReportJob(JobId, &'a JobState),

@@ -5,7 +5,7 @@ use units_api::{ShutdownAction, UnitState};
 /// An event that the supervisor reports to the program that runs it.
 #[derive(Clone, Debug)]
 pub enum Event {
-    /// LOAD, ACTIVE or SUB of a unit changed.
+    /// The load state, active state or sub-state of a unit changed.
     UnitChanged(Box<UnitState>),
     /// A job ended; `result` is `done`, `failed`, `timeout`, `dependency`, `canceled`, `skipped`, …
     JobEnded {

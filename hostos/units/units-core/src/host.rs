@@ -110,7 +110,7 @@ pub struct CgroupStatus {
 pub enum Group<'a> {
     /// All processes in this cgroup and its descendants.
     Cgroup(&'a Path),
-    /// The first process of each container that a shutdown should wait for.
+    /// The init processes of the containers that a shutdown should wait for.
     Containers,
 }
 

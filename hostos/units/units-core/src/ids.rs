@@ -1,6 +1,6 @@
 //! The IDs of units and jobs.
 
-/// Index of a unit in its supervisor. It is reused once the unit is forgotten.
+/// The index of a unit in the supervisor's table of units. The index is reused after the unit is unloaded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct UnitId(pub(crate) u32);
 

@@ -10,8 +10,8 @@
 //!                            └──── state_changes ←────┘         └── processes, deadlines
 //! ```
 //!
-//! States are private to this crate. It calls the host directly where the next state depends on the outcome, as
-//! with a fork or a signal; every other action is an `Effect`.
+//! Unit states are private to this crate. If a unit's next state depends on the outcome of an action, such as a fork or
+//! a signal, the crate calls a dedicated method of the host. Every other action is an `Effect`.
 
 mod activation;
 pub mod builtin;

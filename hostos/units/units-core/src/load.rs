@@ -357,7 +357,7 @@ fn kernel_made(name: &UnitName) -> Option<String> {
     }
 }
 
-/// The text of a unit as assignments.
+/// The files of a unit, parsed into assignments.
 struct Parsed {
     file: UnitFile,
     /// The source files, each with the index of its first assignment.

@@ -9,9 +9,10 @@ use std::time::Duration;
 pub struct Options {
     /// The directories of unit files, in order of precedence. Drop-ins are read from all of them.
     pub unit_dirs: Vec<PathBuf>,
-    /// Directory for links of `enable` (the first of `unit_dirs` on a machine).
+    /// The directory in which `systemctl enable` creates symlinks. On a machine, it is the first of `unit_dirs`.
     pub persistent_dir: PathBuf,
-    /// Directory for submitted units and links of `enable --runtime`.
+    /// The directory for the unit files that clients submit, and for the symlinks that `systemctl enable --runtime`
+    /// creates.
     pub transient_dir: PathBuf,
     /// The path of fstab, and the directory (one of `unit_dirs`) for the units generated from it.
     pub fstab: Option<(PathBuf, PathBuf)>,
@@ -29,7 +30,7 @@ pub struct Options {
     pub config_dir: PathBuf,
     /// Control socket.
     pub control_socket: PathBuf,
-    /// Groups whose members may change units, beside root. Every user may query.
+    /// The groups whose members may change units, as root may. Every user may query units.
     pub admin_groups: Vec<String>,
     /// The path of the syslog(3) socket, if the supervisor should listen on it.
     pub syslog_socket: Option<PathBuf>,

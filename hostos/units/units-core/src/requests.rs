@@ -80,7 +80,7 @@ impl<H: Host> Units<H> {
         Err(refuse(ErrorKind::NotApplicable, message))
     }
 
-    /// Signals the `main`, the `control` or `all` processes of services.
+    /// Sends a signal to processes of the named services. `whom` selects the processes: `main`, `control` or `all`.
     pub fn kill(&mut self, names: &[String], signal: i32, whom: &str) -> Result<(), WireError> {
         for id in self.resolve(names)? {
             let Detail::Service(service) = &self.unit(id).detail else { continue };

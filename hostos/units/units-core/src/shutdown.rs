@@ -37,7 +37,8 @@ pub(crate) struct Shutdown {
     has_explicit_timeout: bool,
     /// Whether the deadline has passed and the remaining processes were sent SIGKILL.
     forced: bool,
-    /// The containers being stopped after the last unit, and their deadline.
+    /// The init processes of the containers that are being stopped, and their deadline. Containers are stopped after
+    /// all units.
     containers: Option<(Vec<i32>, Moment)>,
 }
 

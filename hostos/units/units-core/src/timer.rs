@@ -14,8 +14,9 @@ use crate::states::{ActiveState, JobKind, StartError};
 use crate::unit::Detail;
 use crate::units::Units;
 
-/// How far in the future a persistent timer's last run may lie before it is reset to the current time. After a smaller
-/// backward step of the clock, the timer keeps the recorded time, so that it does not repeat that run.
+/// The largest backward step of the clock that a persistent timer ignores. If the recorded time of the timer's last run
+/// is at most this far in the future, the timer keeps that time, so that it does not repeat the run. A time further in
+/// the future is reset to the current time.
 const SMALL_CORRECTION: Duration = Duration::from_secs(60);
 
 #[derive(Debug)]
@@ -125,8 +126,8 @@ impl<H: Host> Units<H> {
         }
     }
 
-    /// Resets a persistent timer's last run to the current time if a wrong clock recorded that run in the future. The
-    /// timer would otherwise stay idle until the recorded time.
+    /// Resets the recorded time of a persistent timer's last run to now, if a wrong clock has left that time in the
+    /// future. The timer would otherwise stay idle until the recorded time.
     fn correct_last_run(&mut self, id: UnitId) {
         let wall = self.host.wall_clock();
         let timer = self.timer_mut(id);
@@ -220,7 +221,7 @@ impl<H: Host> Units<H> {
         }
     }
 
-    /// Notifies the units that trigger this unit of its state change, so that they can rearm.
+    /// Reports a unit's state change to the timer, path and socket units that trigger it, so that they can rearm.
     pub(crate) fn notify_triggers(&mut self, id: UnitId) {
         let triggers: Vec<_> = self.unit(id).related(Relation::TriggeredBy).collect();
         for trigger in triggers {

@@ -38,7 +38,8 @@ impl<M: Medium> BootDisk<M> {
         self.medium
     }
 
-    /// Reads the boot loader's state. As in the loader, a damaged block means that slot A boots.
+    /// Reads the boot loader's state from GRUB's environment block. If the block is damaged, returns a state that boots
+    /// slot A, which is also the loader's fallback.
     pub fn state(&self) -> Result<BootState, DiskError> {
         let sector = self.medium.read_at(512, self.environment()?)?;
         Ok(BootState::parse(&sector).unwrap_or_else(|| BootState::new(Slot::A)))

@@ -26,7 +26,7 @@ pub enum DiskError {
     /// The disk is too small. The value is its size in bytes.
     #[error("a disk of {} MiB is too small: it needs at least {} MiB", .0 >> 20, crate::MINIMUM_SIZE >> 20)]
     TooSmall(u64),
-    /// The files do not fit into their partition. The value is its size in bytes.
+    /// The files do not fit into their partition. The value is the partition's size in bytes.
     #[error("the files are too large for their partition of {} MiB", .0 >> 20)]
     TooLarge(u64),
     /// The medium is not a boot disk.

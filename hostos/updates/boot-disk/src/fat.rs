@@ -139,9 +139,9 @@ impl Volume {
         self.replace(medium, &[name], bytes).map(drop)
     }
 
-    /// Replaces a file if its content differs, and returns whether it did. The new content is written to unused
-    /// clusters, and takes effect when the sector with the file's directory entry is written. The old content is
-    /// overwritten afterwards.
+    /// Replaces a file if its content differs from `bytes`, and returns whether the file was replaced. The new content
+    /// is written to unused clusters. It takes effect when the sector with the file's directory entry is written. The
+    /// old content is zeroed afterwards.
     pub(crate) fn replace(
         self,
         medium: &mut impl Medium,

@@ -18,7 +18,7 @@ const LINUX_DATA: Uuid = uuid!("0fc63daf-8483-4772-8e79-3d69d8477de4");
 
 const GUID_OFFSET: usize = 56;
 
-/// The partition with the loader for UEFI, as a boot entry names it.
+/// The values by which a UEFI boot entry identifies the partition that holds the boot loader.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct EfiPartition {

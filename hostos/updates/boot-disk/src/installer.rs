@@ -1,8 +1,8 @@
 //! Builds the contents of an installation medium, which are a release and the boot loaders that load it into memory.
 //! The caller packs them into an ISO 9660 filesystem.
 //!
-//! GRUB reads its script from that filesystem, except when UEFI starts it from a stick: then it reads the copy in the
-//! EFI partition.
+//! GRUB reads its script from that filesystem, unless UEFI starts GRUB from a USB stick. In that case, GRUB reads a
+//! copy of the script in the EFI partition.
 
 use std::collections::BTreeMap;
 use std::fs;

@@ -15,7 +15,7 @@ const PER_TABLE: usize = CLUSTER / 8;
 /// The number of clusters that the refcount block covers.
 const COUNTED: usize = CLUSTER / 2;
 const HEADER_LENGTH: u32 = 104;
-/// The flag in a table entry that says that the entry is the only reference to its cluster.
+/// The flag that marks a table entry as the only reference to its cluster.
 const SOLE: u64 = 1 << 63;
 
 impl MemoryDisk {

@@ -2,7 +2,7 @@
 //! directly by the release's file. The machine starts with the same small initramfs as boot disks, so neither QEMU nor
 //! the kernel holds a copy of the root.
 
-/// The manifest feature of images whose stage 1 can find the root drive.
+/// The feature that an image lists in its manifest if its first boot stage can find the root drive.
 pub const FEATURE: &str = "root-drive";
 
 /// The drive's serial number.

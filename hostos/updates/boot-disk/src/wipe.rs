@@ -36,7 +36,7 @@ impl<M: Medium> BootDisk<M> {
         BOOT_VOLUME.write(&mut self.medium, WIPE, b"erase")
     }
 
-    /// The request that has not been fulfilled yet.
+    /// Returns the wipe that has been requested and not yet completed, if any.
     pub fn requested_wipe(&self) -> Result<Option<Wipe>, DiskError> {
         Ok(match BOOT_VOLUME.read(&self.medium, WIPE)?.as_deref() {
             Some(b"reset") => Some(Wipe::Reset),

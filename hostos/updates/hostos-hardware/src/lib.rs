@@ -62,7 +62,7 @@ fn text(path: impl AsRef<Path>) -> String {
     String::from_utf8_lossy(&fs::read(path).unwrap_or_default()).trim().to_owned()
 }
 
-/// The sorted names of the entries of `directory` that contain `file`.
+/// Returns the sorted names of the subdirectories of `directory` that have an entry named `file`.
 fn entries_with(directory: &Path, file: &str) -> Vec<String> {
     let entries = fs::read_dir(directory).into_iter().flatten().flatten();
     let mut names: Vec<_> = entries.filter_map(|entry| entry.file_name().into_string().ok()).collect();

@@ -59,7 +59,8 @@ fn add_host_key(config: &mut Value, host: &Host) {
     config["storage"]["files"] = files.into();
 }
 
-/// Adds the former system's settings to a config. The config's own files take precedence.
+/// Adds to a config the settings files that were kept from the machine's previous operating system. The config's own
+/// files take precedence.
 fn add_kept_files(config: &mut Value, host: &Host) -> io::Result<()> {
     let mut files = config["storage"]["files"].as_array().cloned().unwrap_or_default();
     for directory in KEPT_DIRECTORIES {

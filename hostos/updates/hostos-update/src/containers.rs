@@ -53,7 +53,7 @@ struct RestartPolicy {
     name: String,
 }
 
-/// The containers that run or restart.
+/// Observes the containers that are running or restarting.
 pub(crate) fn observe(host: &Host) -> Result<Observation> {
     let engine = Service::at_socket(host, SOCKET, "/containers")?;
     let listed: Vec<Summary> = engine.get("/json")?;

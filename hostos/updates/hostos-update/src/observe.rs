@@ -82,8 +82,9 @@ fn units(host: &Host) -> Result<Observation> {
     Ok(parts)
 }
 
-/// Lists the units that serve as health checks: [`TARGET`], the units that it wants, and the units that those require.
-/// Required units are included because their failure would prevent a check from running at all.
+/// Lists the units that serve as health checks: [`TARGET`], the units that it wants or requires, and recursively their
+/// `Requires=` dependencies. The dependencies are included because their failure would prevent a check from running at
+/// all.
 fn checks(supervisor: &mut Client) -> Result<BTreeSet<String>> {
     let mut found = BTreeSet::new();
     let mut queue = vec![TARGET.to_owned()];

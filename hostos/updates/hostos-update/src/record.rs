@@ -31,9 +31,9 @@ pub(crate) struct Record {
     pub(crate) rejected: Vec<Rejection>,
     /// The last rollback.
     pub(crate) rollback: Option<Rejection>,
-    /// The date of the newest index seen at each address.
+    /// The publication date of the newest channel index that the machine has seen, keyed by the index's address.
     pub(crate) index_dates: BTreeMap<String, u64>,
-    /// The highest minimum version seen.
+    /// The highest `minimum_version` of any channel index that the machine has accepted.
     pub(crate) minimum_version: Option<Version>,
 }
 

@@ -1,4 +1,5 @@
-//! `hostos template`: lists the files that make up the machine's identity, which PID 1 removes as it powers off.
+//! `hostos template`: lists the files that make up the machine's identity. PID 1 removes these files as the machine
+//! powers off.
 //!
 //! Only this command removes a machine's identity. A machine cannot detect at boot that it is a clone, because a
 //! restored backup or a moved disk can also have a different firmware UUID, network card and `instance-id`.

@@ -36,7 +36,7 @@ pub(crate) enum Phase {
     OnTrial,
 }
 
-/// Exclusive access to slots and record.
+/// Holds exclusive access to the boot disk's slots and to the updater's persistent record.
 pub(crate) struct Updater<'a> {
     pub(crate) host: &'a Host,
     pub(crate) running: Release,
@@ -291,7 +291,7 @@ impl<'a> Updater<'a> {
 /// recognize a manual rollback by comparing the stored text with their own copy of this constant.
 const BY_HAND: &str = "requested with `hostos update rollback`";
 
-/// Waits until no other command writes to a boot disk.
+/// Takes the lock that keeps other commands from writing to a boot disk. Waits for a limited time if the lock is held.
 pub(crate) fn lock(host: &Host) -> Result<File> {
     std::fs::create_dir_all(replace_file::directory_of(&host.path(LOCK)))?;
     let file = File::options().append(true).create(true).mode(0o600).open(host.path(LOCK)).context(LOCK)?;

@@ -171,8 +171,8 @@ impl fmt::Display for Disk {
     }
 }
 
-/// Joins the non-empty parts without control characters, since labels and models come from devices and are shown on
-/// terminals.
+/// Joins the non-empty parts with commas. Control characters are replaced with spaces, because labels and models come
+/// from devices and are shown on terminals.
 fn list(parts: &[&str]) -> String {
     let parts: Vec<_> = parts.iter().copied().filter(|part| !part.is_empty()).collect();
     parts.join(", ").replace(char::is_control, " ")

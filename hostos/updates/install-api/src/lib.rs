@@ -13,7 +13,7 @@ pub use hardware::{Card, Content, Disk, Firmware, Hardware};
 /// The kernel argument that boots the image as the installer.
 pub const KERNEL_ARGUMENT: &str = "rmachine.installer=1";
 
-/// The feature in the manifest of an image that can be the installer.
+/// The feature that an image lists in its manifest if it can run as the installer.
 pub const IMAGE_FEATURE: &str = "installer";
 
 /// Whether a boot with this kernel command line is the installer.

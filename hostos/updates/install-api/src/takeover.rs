@@ -7,24 +7,24 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
-/// The manifest feature of images that another Linux can start by kexec.
+/// The feature that an image lists in its manifest if another Linux system can start it with kexec.
 pub const IMAGE_FEATURE: &str = "takeover";
 
-/// The name of the release's file that holds a static program, which boots the release with kexec.
+/// The name of the file in a release that holds a statically linked program for booting the release with kexec.
 pub const KEXEC_FILE: &str = "kexec.zst";
 
 /// The file of a release that holds its [`Drivers`].
 pub const DRIVERS_FILE: &str = "drivers.json";
 
-/// The path at which the installer finds the appended directory. It is under `/dev` because no other mount of the
-/// initramfs can hold files and also stays mounted.
+/// The path at which the installer finds the directory that was appended to its initramfs. The path is under `/dev`,
+/// because that is the only mount of the initramfs that both can hold files and stays mounted.
 pub const DIRECTORY: &str = "/dev/.takeover";
 
 /// The installer's config in [`DIRECTORY`].
 pub const CONFIG_FILE: &str = "config.ign";
 
 /// The kernel argument that makes the machine use only the config of the installer or of the boot disk. The provider's
-/// user data is ignored, because it was written for the former system.
+/// user data is ignored, because it was written for the machine's previous operating system.
 pub const OWN_CONFIG: &str = "rmachine.config=own";
 
 /// The names of a release's kernel modules, including those that are built in.

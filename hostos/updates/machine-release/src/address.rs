@@ -5,7 +5,8 @@
 
 use hostos_api::manifest::MANIFEST_FILE;
 
-/// The placeholder for the version in the address of a server with flat names.
+/// The placeholder for the version in a server's address. It is used for servers that have no directories within a
+/// release.
 const VERSION: &str = "{version}";
 
 /// The server and public key of the project's releases, as configured in the source tree.

@@ -25,8 +25,8 @@ const TRIES: u32 = 5;
 /// The size limit of manifests and indexes. A manifest has about a kilobyte, and an index has 250 bytes per release.
 const MANIFEST_LIMIT: usize = 512 << 10;
 
-/// Fetches the release at `url` into `dir`, resuming any earlier download, and returns the manifest. `url` is as for
-/// [`file_url`].
+/// Fetches the release at `url` into `dir`, resuming any earlier download, and returns the manifest. As in
+/// [`file_url`], `url` names the image's directory or manifest.
 ///
 /// # Errors
 /// Fails if the release is unavailable, signed by another key, or damaged. The manifest is written last, so `dir` never
@@ -92,7 +92,8 @@ fn client() -> Result<Client, ReleaseError> {
     client_builder(roots).build().map_err(ReleaseError::Setup)
 }
 
-/// A client that trusts `roots`, has deadlines, and works in a static program.
+/// Returns a builder for an HTTP client that trusts `roots`, has connect and read timeouts, and works in a statically
+/// linked program.
 pub fn client_builder(roots: rustls::RootCertStore) -> reqwest::ClientBuilder {
     internet_client::builder(net_tls::client(ServerCheck::Roots(roots.into())).with_no_client_auth())
         .user_agent(concat!("rmachine/", env!("CARGO_PKG_VERSION")))

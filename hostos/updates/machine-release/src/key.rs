@@ -4,7 +4,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use ring::signature::{ED25519, UnparsedPublicKey};
 
-/// The DER prefix of the 32 bytes of an ed25519 public key (RFC 8410).
+/// The bytes that precede the 32 key bytes in the DER encoding of an ed25519 public key (RFC 8410).
 pub(crate) const DER_HEAD: [u8; 12] =
     [0x30, 0x2a, 0x30, 0x05, 0x06, 0x03, 0x2b, 0x65, 0x70, 0x03, 0x21, 0x00];
 

@@ -27,7 +27,7 @@ pub enum PublishError {
     /// A file of the source or the release could not be accessed.
     #[error("cannot access {}", .0.display())]
     File(PathBuf, #[source] io::Error),
-    /// Another program has the source open.
+    /// Another command is publishing to the same release source.
     #[error("another command is publishing to {}; try again when it has finished", .0.display())]
     Busy(PathBuf),
     /// The existing index is damaged or of a later format.
@@ -86,8 +86,8 @@ impl Publisher {
         Ok(Self { dir: dir.to_owned(), indexes, now, _lock: lock })
     }
 
-    /// Copies a release into the source, and returns its entry for adjustments. A release that is already listed keeps
-    /// its rollout.
+    /// Copies a release into the release source, and returns its index entry so that the caller can adjust it. A
+    /// release that is already listed keeps its rollout schedule.
     pub fn add(&mut self, release: &Release, key: &SigningKey) -> Result<&mut Entry, PublishError> {
         release.check_bootable()?;
         // Machines refuse the manifest of an unknown architecture, whichever index lists it.
@@ -131,7 +131,7 @@ impl Publisher {
         if removed == 0 { Err(PublishError::Unknown(version.clone())) } else { Ok(()) }
     }
 
-    /// Forbids older releases, for every architecture.
+    /// Sets the minimum version for every architecture, which forbids machines to install older releases.
     pub fn set_minimum(&mut self, version: &Version) -> Result<(), PublishError> {
         if self.releases().all(|(_, entry)| entry.version < *version) {
             return Err(PublishError::Minimum(version.clone()));
@@ -142,8 +142,8 @@ impl Publisher {
         Ok(())
     }
 
-    /// Writes the indexes, signed by each key, and returns the index for amd64. They expire after `lifetime` seconds,
-    /// which defaults to the previous lifetime.
+    /// Writes the indexes, signed by each key, and returns the index for amd64. The indexes expire after `lifetime`
+    /// seconds, which defaults to the previous lifetime.
     pub fn commit(mut self, keys: &[SigningKey], lifetime: Option<u64>) -> Result<Channel, PublishError> {
         for index in self.indexes.values_mut() {
             let lifetime = lifetime.or(index.expires.map(|expires| expires.saturating_sub(index.date)));

@@ -31,7 +31,7 @@ pub struct Settings {
     pub health_timeout: Duration,
     /// How long a new release must stay healthy.
     pub health_settle: Duration,
-    /// Patterns of units and containers that need not run again.
+    /// Glob patterns for the units and containers that the health check does not expect to run again after an update.
     pub health_ignore: Vec<String>,
 }
 

@@ -44,7 +44,8 @@ impl fmt::Display for Slot {
 /// A request to the boot loader to try the spare slot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Trial {
-    /// Boots left, at most [`Trial::MAX_TRIES`]. The loader counts down before it loads the kernel.
+    /// The number of boot attempts left, at most [`Trial::MAX_TRIES`]. The loader decrements it before loading the
+    /// kernel.
     pub tries: u8,
     /// The number of seconds after which the watchdog resets the machine, unless the update has been confirmed.
     pub watchdog: u16,
@@ -61,7 +62,7 @@ impl Trial {
 pub struct BootState {
     /// The disk's unique id. It is empty until the first boot, so that copies of an image get different ids.
     pub disk: String,
-    /// The slot that passed a health check last.
+    /// The slot that most recently passed a health check.
     pub good: Slot,
     /// The current trial, which lasts from the restart for an update until the update is kept or rejected.
     pub trial: Option<Trial>,
@@ -84,7 +85,7 @@ pub enum EnvironmentError {
     TooLong(usize),
 }
 
-/// An environment block of `size` bytes.
+/// Encodes `variables` as a GRUB environment block, padded to `size` bytes.
 pub fn environment_block(variables: &[(&str, String)], size: usize) -> Result<Vec<u8>, EnvironmentError> {
     let mut block = HEADER.as_bytes().to_vec();
     for (name, value) in variables {

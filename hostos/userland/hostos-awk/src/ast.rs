@@ -136,7 +136,8 @@ pub(crate) enum Operator {
     Or,
     And,
     Matches(bool),
-    /// A comparison, given as its results when the left side is less, equal and greater.
+    /// A comparison. The three values are its results when the left side is less than, equal to, and greater than the
+    /// right side.
     Compare([bool; 3]),
     Arithmetic(Arithmetic),
 }

@@ -27,7 +27,8 @@ pub(crate) fn in_text(mut rest: &[u8]) -> Vec<u8> {
     out
 }
 
-/// Compiles a regular expression of the program or of its data.
+/// Decodes the byte escapes in a regular expression, and compiles it. The expression may come from the program's text
+/// or from a value at run time.
 pub(crate) fn regex(source: &[u8], encoding: Encoding, ignore_case: bool) -> Result<Regex, String> {
     let mut rest = source;
     let mut pattern = Vec::with_capacity(source.len());

@@ -1,8 +1,8 @@
 //! The image's `awk`: POSIX awk with gawk's common extensions. Where awks differ, it gives the results of gawk 5.2.
 //!
 //! A program is split into tokens (`lexer`), parsed (`parse`) into a tree (`ast`) and run by `interpreter`. Text is
-//! bytes; the locale decides whether they are read as UTF-8. An extension that is missing is an error that names it.
-//! The tests are the cases in `tests/it`.
+//! stored as bytes, and the locale decides whether the bytes are read as UTF-8. Using an unsupported extension causes
+//! an error that names the extension. The tests are the cases in `tests/it`.
 
 mod array;
 mod ast;

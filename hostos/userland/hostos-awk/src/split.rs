@@ -32,7 +32,7 @@ impl Splitter {
         list.split_whitespace().map(width).collect::<Option<_>>().map(Self::Widths)
     }
 
-    /// Passes the position of each field to `field`. An empty text has none.
+    /// Calls `field` with the byte range of each field. An empty text has no fields.
     pub(crate) fn split(
         &self,
         text: &[u8],

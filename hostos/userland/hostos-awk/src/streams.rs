@@ -95,7 +95,8 @@ impl Streams {
         writer.write_all(bytes).map_err(write_error(name))
     }
 
-    /// Opens the file or starts the command, unless that has been done.
+    /// Returns the reader for a file or command. If the stream is not open yet, first opens the file or starts the
+    /// command.
     pub(crate) fn reader(&mut self, name: &Text, is_command: bool) -> io::Result<&mut Reader> {
         if !is_command && is_stdin(name) {
             return Ok(&mut self.stdin);

@@ -280,7 +280,7 @@ fn resume(text: &str) -> Result<Resume, std::num::ParseIntError> {
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum TimeCondition {
     NewerThan(SystemTime),
-    /// The reference file does not exist, as before the first download.
+    /// The file named by `-z` does not exist, for example because it has not been downloaded yet.
     MissingFile,
 }
 
@@ -395,7 +395,7 @@ fn data(matches: &ArgMatches) -> Vec<Data> {
 }
 
 /// Returns whether the protocol list of `--proto` allows a scheme. In the list, `+NAME` adds a protocol, `-NAME`
-/// removes one, and `=NAME` allows only that one.
+/// removes a protocol, and `=NAME` allows only the named protocol.
 pub(crate) fn allows(protocols: Option<&str>, scheme: &str) -> bool {
     protocols.unwrap_or_default().split(',').fold(true, |is_allowed, item| {
         let name = item.trim_start_matches(['+', '-', '=']);

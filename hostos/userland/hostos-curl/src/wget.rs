@@ -1,4 +1,5 @@
-//! `wget` for single files: its options, file names, retries and exit codes, on top of curl's transfer.
+//! Implements `wget` for single files. This module provides wget's options, file names, retries and exit codes, and
+//! uses this crate's curl code for the transfer.
 
 use std::ffi::OsString;
 use std::io::ErrorKind;

@@ -1,4 +1,5 @@
-//! Reads and writes JSON as jq does. serde_json handles only strings, because it would round long numbers.
+//! Reads and writes JSON as jq does. This module uses serde_json only for JSON strings, because serde_json would round
+//! long numbers.
 
 use std::fmt::Write as _;
 use std::io::{self, BufRead};

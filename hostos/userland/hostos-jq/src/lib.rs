@@ -1,7 +1,8 @@
 //! The image's `jq`: its command line, and the loop over its inputs.
 //!
-//! `jaq-core` parses and runs the filter. Values and functions are defined here, because jaq's own differ from jq's
-//! where scripts notice: there `4 / 2` prints `2.0`, and `{} | .a.b = 1` is an error. There are no modules.
+//! `jaq-core` parses and runs the filter. This crate defines the values and functions, because jaq's versions differ
+//! from jq's in ways that affect scripts. In jaq, for example, `4 / 2` prints `2.0`, and `{} | .a.b = 1` is an error.
+//! jq modules are not supported.
 
 mod functions;
 mod input;

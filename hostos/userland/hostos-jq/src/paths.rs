@@ -1,4 +1,5 @@
-//! Reading, changing and deleting the parts of a value. As in jq, assigning below `null` creates what is missing.
+//! Reads, changes and deletes the parts of a value. As in jq, assigning to a path that leads through `null` creates the
+//! missing objects and arrays.
 
 use std::ops::Range;
 use std::rc::Rc;

@@ -1,5 +1,5 @@
-//! Dates. A time is seconds since 1970, or broken down: `[year, month from 0, day, hour, minute, second, weekday,
-//! day of the year from 0]`.
+//! jq's date functions. A time is either a number of seconds since 1970, or an array of the form `[year, month, day,
+//! hour, minute, second, weekday, day of the year]`. The month and the day of the year count from 0.
 
 use jiff::Timestamp;
 use jiff::civil::DateTime;

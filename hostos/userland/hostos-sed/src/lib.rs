@@ -1,7 +1,8 @@
 //! The image's `sed`, which gives the results of GNU sed 4.9.
 //!
-//! The command line (`options`) yields a script (`parse`, `script`), which `editor` runs on each line of `input`.
-//! Text is bytes; the locale decides whether they are read as UTF-8. The tests are the cases in `tests/it`.
+//! The command line (`options`) yields a script (`parse`, `script`), which `editor` runs on each line of `input`. Text
+//! is stored as bytes, and the locale decides whether the bytes are read as UTF-8. The tests are the cases in
+//! `tests/it`.
 
 mod editor;
 mod escapes;

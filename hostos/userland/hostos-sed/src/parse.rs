@@ -347,7 +347,7 @@ impl<'a> Parser<'a> {
         digits.reduce(|sum, digit| sum.saturating_mul(10).saturating_add(digit))
     }
 
-    /// Takes this byte if it comes next after any blanks.
+    /// Skips blanks, then consumes `byte` if it comes next. Returns whether `byte` was consumed.
     fn eat(&mut self, byte: u8) -> bool {
         self.skip_blanks();
         self.rest.strip_prefix(&[byte]).map(|rest| self.rest = rest).is_some()

@@ -64,9 +64,9 @@ pub(crate) enum Action {
     PrintFileName,
     /// `=` prints the line number.
     PrintLineNumber,
-    /// `g` copies, and `G` appends, the hold space to the pattern space.
+    /// `g` copies the hold space to the pattern space. `G` appends instead of replacing.
     Get { appends: bool },
-    /// `h` copies, and `H` appends, the pattern space to the hold space.
+    /// `h` copies the pattern space to the hold space. `H` appends instead of replacing.
     Hold { appends: bool },
     /// `x` swaps the pattern space and the hold space.
     Exchange,

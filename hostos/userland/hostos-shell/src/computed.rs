@@ -1,4 +1,4 @@
-//! Variables whose value is computed when it is read, and those whose assignment has an effect.
+//! Implements the special variables that are computed on each read, or that have a side effect when assigned.
 
 use std::hash::{BuildHasher as _, RandomState};
 

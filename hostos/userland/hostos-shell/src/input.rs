@@ -118,7 +118,7 @@ impl Input for Feed<'_, '_> {
 }
 
 impl Shell {
-    /// Runs a text as a part of the current command.
+    /// Parses and runs `text` as shell commands, nested within the current command, as `eval` does.
     pub(crate) fn evaluate(&mut self, text: &[u8], first_line: usize) -> Outcome {
         let line = self.position.line;
         self.position.evaluations += 1;

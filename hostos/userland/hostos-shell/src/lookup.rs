@@ -32,7 +32,8 @@ pub(crate) struct KnownProgram {
     pub(crate) hits: usize,
 }
 
-/// Returns the files of this name in a list of directories, in which an empty entry is the working directory.
+/// Returns the files called `name` in `directories`, a colon-separated list. An empty entry in the list stands for the
+/// working directory.
 pub(crate) fn files_in(directories: &[u8], name: &[u8]) -> impl Iterator<Item = Bytes> {
     let path = move |directory: &[u8]| match directory {
         [] => [b"./", name].concat(),

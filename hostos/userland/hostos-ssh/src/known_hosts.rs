@@ -92,7 +92,8 @@ impl KnownHost {
     }
 }
 
-/// Returns whether a line without a marker names this host, by a pattern or a hash.
+/// Returns whether a `known_hosts` line names the host `name`, by a pattern or a hash. `line` must not start with a
+/// marker such as `@revoked`.
 pub(crate) fn is_about(line: &str, name: &str) -> bool {
     let hosts = line.split_whitespace().next().unwrap_or("#");
     let Some((salt, hash)) = hosts.strip_prefix("|1|").and_then(|rest| rest.split_once('|')) else {

@@ -1,7 +1,7 @@
 //! `ssh` and `ssh-keygen` for a machine's scripts and units, with OpenSSH's options and files.
 //!
-//! The client logs in with keys only. There are no certificates, jump hosts or shared connections; an option for them is
-//! an error.
+//! The client logs in with keys only. Certificates, jump hosts and shared connections are not supported, and the
+//! options for these features are rejected.
 
 mod forward;
 mod keygen;

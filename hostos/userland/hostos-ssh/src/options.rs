@@ -90,7 +90,7 @@ pub(crate) struct Call {
     pub(crate) command: Vec<String>,
 }
 
-/// Keywords in lower case, with their values.
+/// The client's configuration, as pairs of a lower-case keyword and its value.
 #[derive(Default)]
 pub(crate) struct Settings {
     entries: Vec<(String, String)>,

@@ -1,5 +1,5 @@
-//! Corrects how uutils' `find` computes file ages. With `-daystart`, ages must count from the end of today rather than
-//! its start, and minutes must be rounded up rather than down.
+//! Corrects two errors in how uutils' `find` computes file ages. Ages in minutes must be rounded up rather than down.
+//! With `-daystart`, ages must count from the end of today rather than its start.
 
 use std::cell::RefCell;
 use std::io::Write;

@@ -8,7 +8,8 @@ use uucore::signals::signal_by_name_or_value;
 
 const TIMED_OUT: i32 = 124;
 
-/// Runs `kill`, working around uutils reading a lower-case signal such as `-hup` as a group of options.
+/// Runs `kill`. A signal argument such as `-hup` is first converted to upper case, because uutils would read the
+/// lower-case form as a group of options.
 pub(crate) fn kill(args: std::vec::IntoIter<OsString>) -> i32 {
     let mut args: Vec<OsString> = args.collect();
     if let Some(first) = args.get_mut(1) {

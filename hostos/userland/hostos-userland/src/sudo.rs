@@ -24,8 +24,9 @@ const USAGE: &str = "Usage: sudo [-E] [-n] [-u USER] [NAME=VALUE]... COMMAND [AR
 /// Where `sudo.socket` listens.
 const SOCKET: &str = "/run/sudo.sock";
 
-/// A request to run a command. The client sends one byte with its standard descriptors, then this request as a line of
-/// JSON, then one byte for each signal. The service sends a [`Reply`] and closes the connection.
+/// A request to run a command. The client first sends one byte with its standard descriptors attached. It then sends
+/// this request as a line of JSON, followed by one byte for each signal that it forwards. The service sends a [`Reply`]
+/// and closes the connection.
 #[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 struct Call {
     user: Option<String>,

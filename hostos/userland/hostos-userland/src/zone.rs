@@ -70,7 +70,8 @@ fn offset(text: &str) -> Option<&str> {
     (end > 0).then(|| &digits[end..])
 }
 
-/// Returns whether the database has a zone of this name. For example, `EST5EDT` is a zone with a full history.
+/// Returns whether the time zone database has a zone of this name. Some zone names, such as `EST5EDT`, look like a
+/// POSIX `TZ` rule but have a full history in the database.
 pub(crate) fn is_known(name: &str) -> bool {
     Path::new(ZONES).join(name).is_file()
 }

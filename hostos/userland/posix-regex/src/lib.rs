@@ -5,8 +5,8 @@
 //! Patterns and texts are bytes, which need not be valid UTF-8.
 //!
 //! A pattern is parsed (`parse`), compiled to instructions (`compile`) and run (`search`). Without back-references, a
-//! search takes time proportional to the text's length times the pattern's length. The caller must replace escapes such
-//! as `\n`.
+//! search takes time proportional to the text's length times the pattern's length. The caller must decode escapes such
+//! as `\n` before compiling a pattern.
 
 mod compile;
 mod encoding;
@@ -44,7 +44,8 @@ pub struct Options {
     pub encoding: Encoding,
     /// Whether letters also match in the other case.
     pub ignore_case: bool,
-    /// A byte around which `^` and `$` also match, and which `.` and `[^a]` do not match.
+    /// The byte that separates lines in multi-line matching. `^` also matches after this byte, and `$` before it. `.`
+    /// and negated sets such as `[^a]` do not match it.
     pub line_separator: Option<u8>,
 }
 

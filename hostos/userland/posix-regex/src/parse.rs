@@ -195,7 +195,8 @@ impl Parser<'_> {
         Some(digits.iter().fold(0, |sum, digit| (sum * 10 + usize::from(digit - b'0')).min(MAX_COUNT + 1)))
     }
 
-    /// Parses a bracket expression after its `[`. A leading `]` is a literal, and so is a `[` anywhere.
+    /// Parses a bracket expression after its `[`. A leading `]` is a literal, and so is a `[` that does not start `[:`,
+    /// `[.` or `[=`.
     fn brackets(&mut self) -> Result<Node, PatternError> {
         let whole = self.rest;
         let is_negated = self.eat(b"^");

@@ -1,8 +1,8 @@
 //! Runs a compiled pattern over a text. It backtracks without recursion, and never tries the same choice twice at the
 //! same position.
 //!
-//! The search continues after a match to find the longest match. The first path that reaches an end position sets the
-//! groups.
+//! The search continues after a match to find the longest match. If several paths through the pattern end at the same
+//! position, the first path determines the captured groups.
 
 use std::collections::HashSet;
 use std::ops::Range;
@@ -13,7 +13,8 @@ use crate::parse::Anchor;
 use crate::set::is_word;
 
 const UNSET: usize = usize::MAX;
-/// The maximum number of pending choices. Each of the search's three limits allows about 256 MiB.
+/// The maximum number of choices that are waiting to be tried. This limit, `MAX_VISITED_WORDS` and `MAX_VISITED_STATES`
+/// each allow about 256 MiB of memory.
 const MAX_PENDING: usize = 8 << 20;
 const MAX_VISITED_WORDS: usize = 32 << 20;
 const MAX_VISITED_STATES: usize = 2 << 20;
@@ -27,7 +28,7 @@ pub(crate) enum Goal {
 /// Memory that is kept between searches.
 #[derive(Debug, Default)]
 pub(crate) struct Scratch {
-    /// The slots of the match that was found.
+    /// The positions of the best match found. Entries 2n and 2n + 1 are the start and end of group n.
     pub(crate) best: Vec<usize>,
     slots: Vec<usize>,
     pending: Vec<Pending>,

@@ -88,8 +88,8 @@ fn store_elements(host: &mut dyn Host, place: &Place<'_>, elements: &[Element], 
 }
 
 /// Expands the elements of an array literal, and returns them as fully quoted text that [`array`] can parse. Arrays are
-/// passed to `declare` in this form, because their values must be expanded before `declare` creates a local variable
-/// that could shadow one they refer to.
+/// passed to `declare` in this form, because their values must be expanded before `declare` runs. Otherwise the new
+/// local variable could shadow a variable that the values refer to.
 pub(crate) fn quoted_array(host: &mut dyn Host, elements: &[Element], is_associative: bool) -> Result<Bytes> {
     let quoted = |item: Item| {
         let operator: &[u8] = if item.appends { b"]+=" } else { b"]=" };

@@ -1,5 +1,5 @@
-//! The options of `set` and `shopt`. A bash option that this shell lacks is fixed at the value that describes this
-//! shell's behaviour.
+//! The options of `set` and `shopt`. A bash option that this shell does not implement cannot be changed. Its fixed
+//! value matches how this shell behaves.
 
 use crate::{Bytes, Error, Result};
 

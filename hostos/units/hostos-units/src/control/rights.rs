@@ -1,7 +1,7 @@
 //! Access control: every user may query, but only root and the administrator groups may make changes.
 //!
-//! The kernel reports the credentials that the peer had when it connected. Groups are looked up in /etc/group at that
-//! time, because a machine has no NSS.
+//! The kernel reports the credentials that the peer had when it connected. The peer's groups are looked up at that time
+//! too. They are read directly from /etc/group, because a machine has no NSS.
 
 use std::fs;
 use std::os::unix::net::UnixStream;

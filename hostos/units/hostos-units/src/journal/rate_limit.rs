@@ -15,7 +15,7 @@ pub(crate) struct Rate {
 #[derive(Debug, Default)]
 pub(crate) struct RateLimit {
     pub(crate) default: Rate,
-    /// The interval and burst of each running unit that overrides one of the two.
+    /// The interval and burst overrides of running units, by unit name. `None` means that the unit uses the default.
     pub(crate) overrides: BTreeMap<String, (Option<Duration>, Option<u32>)>,
     windows: BTreeMap<String, Window>,
 }
@@ -31,8 +31,8 @@ struct Window {
 }
 
 impl RateLimit {
-    /// Counts a message, and returns whether to keep it. Messages from outside units are all kept.
-    /// An interval lasts until [`RateLimit::expire`] ends it.
+    /// Counts a message, and returns whether to keep it. Messages that belong to no unit are always kept. An interval
+    /// lasts until [`RateLimit::expire`] ends it.
     pub(crate) fn admit(&mut self, unit: &str, priority: u8, now: Moment) -> bool {
         let (interval, burst) = self.overrides.get(unit).copied().unwrap_or_default();
         let interval = interval.unwrap_or(self.default.interval);
@@ -56,7 +56,8 @@ impl RateLimit {
         self.windows.values().filter(|window| window.dropped > 0).map(|window| window.ends).min()
     }
 
-    /// Forgets the intervals that have ended. Returns the units that lost messages in them, and how many.
+    /// Forgets the intervals that have ended. Returns each unit that had messages dropped during such an interval, with
+    /// the number of dropped messages.
     pub(crate) fn expire(&mut self, now: Moment) -> Vec<(String, u64)> {
         let mut losses = Vec::new();
         self.windows.retain(|unit, window| {

@@ -74,7 +74,7 @@ impl Filter {
 #[derive(Debug)]
 pub(crate) struct Reader {
     dir: PathBuf,
-    /// The number of a file and the offset in it. Only the newest file grows.
+    /// The file number and offset at which reading continues. Only the newest file grows.
     position: (u64, u64),
     start: Option<Cursor>,
 }

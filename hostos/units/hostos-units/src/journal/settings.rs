@@ -9,8 +9,8 @@ use units_core::Options;
 
 use super::rate_limit::Rate;
 
-/// The default size of an in-memory journal. A small or full disk does not shrink the journal below this size either,
-/// although a configured maximum can.
+/// The default size limit of an in-memory journal. It is also the lowest value to which a small or full disk can reduce
+/// the limit. A configured maximum may be lower.
 const SMALL: u64 = 64 << 20;
 
 /// The settings from `journald.conf` and its drop-ins.

@@ -185,7 +185,7 @@ impl World {
         self.systemctl(&["show", "--value", "-p", key, unit]).1.trim().to_owned()
     }
 
-    /// Waits until a property has a value.
+    /// Waits until the unit's property `key` equals `wanted`.
     pub(crate) fn await_property(&self, unit: &str, key: &str, wanted: &str) {
         WAIT.until(&format!("{key} of {unit}"), || equal!(self.property(unit, key), wanted));
     }

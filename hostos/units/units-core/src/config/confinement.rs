@@ -74,7 +74,8 @@ directives! {
     pub struct Confinement;
     pub(crate) fn parse(section, key);
 
-    /// The listed system call numbers. A blocked call may have its own action.
+    /// The system calls that `SystemCallFilter=` allows or denies, by number. A blocked call may have its own action,
+    /// which overrides the default action.
     "SystemCallFilter" => pub calls: Option<Choice<(i64, Option<Stop>)>> = calls(section);
     /// The default action for blocked calls.
     "SystemCallErrorNumber" => pub stop: Option<Stop> = section.parsed(key, stop);
@@ -100,7 +101,7 @@ impl Confinement {
         *self != Self { stop: self.stop, ..Self::default() }
     }
 
-    /// Returns the capabilities that these settings also remove.
+    /// Returns the capabilities that these settings remove, in addition to blocking system calls.
     pub fn lost_capabilities(&self) -> u64 {
         let rules = [
             (self.no_modules, "CAP_SYS_MODULE"),

@@ -17,7 +17,7 @@ use super::sandbox::Sandbox;
 use super::service::ServiceConfig;
 use super::triggers::{PathConfig, SocketConfig, TimerConfig};
 
-/// The keys of one group, each list separated by blanks.
+/// A group of keys, divided by level of support. Each string holds key names separated by spaces.
 pub(crate) struct Keys {
     /// The implemented keys, taken from the directive tables that parse this group.
     pub(crate) works: &'static [&'static str],
@@ -146,7 +146,7 @@ enum Shared {
     Ignored,
 }
 
-/// A section: its own keys, then the groups that it shares with others.
+/// The name of a section, the section's own keys, and the groups of keys that it shares with other sections.
 type Section = (&'static str, &'static Keys, &'static [(&'static Keys, Shared)]);
 
 const SECTIONS: &[Section] = &[

@@ -124,7 +124,8 @@ fn weight(text: &str) -> Option<String> {
     text.parse::<u64>().ok().filter(|weight| (1..=10_000).contains(weight)).map(|weight| weight.to_string())
 }
 
-/// Returns a slice's ancestors and the slice itself. For example, `a.slice` is the parent of `a-b.slice`.
+/// Returns a slice's ancestors, outermost first, followed by the slice itself. The root slice is left out. For example,
+/// `a-b.slice` gives `a.slice` and `a-b.slice`.
 pub fn slices_above(slice: &str) -> Vec<String> {
     let stem = slice.trim_end_matches(".slice");
     if stem == "-" {

@@ -1,9 +1,9 @@
 //! The table in which directives are declared.
 //!
 //! A row such as `"Nice" => pub nice: Option<i32> = section.parsed(key, nice);` declares a field and says how to read
-//! it. It also marks the key as implemented, both for the warnings and for `docs/reference/units.md`. Rows are read in
-//! order and may use earlier fields. A row names several keys if they set one value together, and no key if its value
-//! is read by a table of its own.
+//! it. The row also marks the key as implemented, both for the warnings and for `docs/reference/units.md`. Rows are
+//! read in order and may use earlier fields. A row names several keys if they set one value together. A row names no
+//! key if the keys that it reads are declared elsewhere, as in the table of a nested struct.
 
 /// Defines the struct, its `KEYS`, and the function that reads a section.
 macro_rules! directives {

@@ -73,7 +73,7 @@ pub struct Restriction {
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct MountPlan {
-    /// The directory of the host that the tree starts from.
+    /// The host directory that is the root of the tree.
     pub root: PathBuf,
     /// The steps, in the order in which to perform them.
     pub steps: Vec<Step>,

@@ -28,7 +28,8 @@ pub(super) struct Mount {
     pub(super) read_only: bool,
     pub(super) optional_source: bool,
     pub(super) if_missing: IfMissing,
-    /// Entries of the host's directory to create again in the new filesystem.
+    /// The names of the entries to recreate in the newly mounted filesystem. They are taken from the host's directory
+    /// at the same path.
     pub(super) copies: &'static [&'static str],
 }
 
@@ -191,7 +192,8 @@ fn rules(root: &Path, forbidden: &[(String, bool)], exempt: &[(String, bool)]) -
     rules
 }
 
-/// Converts a path to the unit's view. A path under `RootDirectory=` may be written with or without that prefix.
+/// Converts a path to the path that the unit sees. If the path starts with the unit's `RootDirectory=`, that prefix is
+/// removed.
 fn inside(root: &Path, path: &str) -> PathBuf {
     let path = Path::new(path);
     Path::new("/").join(path.strip_prefix(root).unwrap_or(path))

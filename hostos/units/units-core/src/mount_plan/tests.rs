@@ -1,4 +1,5 @@
-//! Tests mount plans on a host with our image's symlinks. `hostos-units` compares the effect of plans with systemd.
+//! Tests mount plans on a fake host that has the same symlinks as our image. The tests of `hostos-units` compare the
+//! effect of plans with systemd's behaviour.
 
 use unit_file::{Specifiers, UnitFile};
 

@@ -71,7 +71,7 @@ impl<'a> Tree<'a> {
         (self.inspect)(&base.iter().chain(rest).collect::<PathBuf>())
     }
 
-    /// Plans a node, and the directories that are missing above it.
+    /// Adds the steps that create `node` at `path`, including any missing parent directories.
     pub(super) fn create(&mut self, path: &Path, node: Node) -> Result<(), String> {
         let parents: Vec<_> = path.ancestors().skip(1).collect();
         for parent in parents.into_iter().rev() {
@@ -93,8 +93,8 @@ impl<'a> Tree<'a> {
         self.steps.iter().any(hides)
     }
 
-    /// Returns whether the unit has a `RootDirectory=` and `path`, which is missing from this tree, exists on the host.
-    /// The unit cannot see such a path, so the path needs no rule.
+    /// Returns whether `path` exists on the host but is left out of the unit's `RootDirectory=`. The caller must
+    /// already know that `path` is missing from this tree. The unit cannot see such a path, so the path needs no rule.
     pub(super) fn leaves_out(&self, host: &Tree<'_>, path: &Path) -> Result<bool, String> {
         Ok(self.root != host.root && host.node(&host.resolve(path)?)?.is_some())
     }

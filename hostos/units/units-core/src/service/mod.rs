@@ -1,5 +1,5 @@
-//! The runtime state of a service. `start` and `stop` have an `enter_…` method for each state. `exits`, `timeouts` and
-//! `notify` decide which state an event leads to.
+//! The runtime state of a service. The modules `start` and `stop` have an `enter_…` method for each state. The modules
+//! `exits`, `timeouts` and `notify` decide which state an event leads to.
 //!
 //! ```text
 //! dead → start-pre → start → start-post → running → stop → stop-sigterm → stop-post → final-sigterm → dead

@@ -41,7 +41,7 @@ const SETTINGS: &[&str] = &[
 ];
 const RELATIONS: &[&str] =
     &["Requires", "Wants", "BindsTo", "PartOf", "Requisite", "Conflicts", "OnFailure", "PropagatesReloadTo"];
-/// The names and texts of the units from which each run picks one, in addition to its three services.
+/// The names and texts of extra units. Each test run uses three services and one unit from this list.
 const OTHERS: &[(&str, &str)] = &[
     ("d.target", ""),
     ("a.timer", "[Timer]\nOnActiveSec=0.1\nOnUnitInactiveSec=1"),

@@ -25,7 +25,7 @@ impl Fixture {
         install(MemoryDisk::new(MINIMUM_SIZE), &self.old)
     }
 
-    /// Returns a disk whose loader script differs from this release's, and that script.
+    /// Returns an installed disk whose boot loader script has been altered, together with the altered script.
     fn with_other_script(&self) -> (MemoryDisk, Vec<u8>) {
         let mut disk = self.installed().into_medium();
         let (offset, _) = script(&disk);

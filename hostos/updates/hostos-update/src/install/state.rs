@@ -14,7 +14,8 @@ use nix::sys::stat::{Mode, SFlag, mknod};
 
 use crate::host::Host;
 
-/// The paths below `/var` that are not copied, because a copy in use would be inconsistent or a boot recreates them.
+/// The paths below `/var` that are not copied. They are either recreated at boot, or in use, which would make a copy
+/// inconsistent.
 const LEFT_OUT: [&str; 7] = [
     ".etc/work",
     "lib/docker",

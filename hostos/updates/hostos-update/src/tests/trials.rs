@@ -1,4 +1,4 @@
-//! Tests pending updates until they are kept or rolled back.
+//! Tests what happens to a pending update, up to the point where it is kept or rolled back.
 
 use std::fs::File;
 use std::os::unix::fs::FileExt as _;

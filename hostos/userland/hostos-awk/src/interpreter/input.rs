@@ -1,4 +1,5 @@
-//! Implements the main input and `getline`. The main input follows the current contents of `ARGV`.
+//! Implements the main input and `getline`. The main input reads the files named in `ARGV`, taking into account any
+//! changes that the program makes to that array.
 
 use std::io;
 use std::rc::Rc;

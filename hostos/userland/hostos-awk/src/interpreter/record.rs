@@ -1,4 +1,5 @@
-//! `$0` and its fields. Each is computed from the other only when it is needed.
+//! Holds the record `$0` and its fields. The record is split into fields, or rebuilt from them, only when the result is
+//! needed.
 
 use std::ops::Range;
 

@@ -130,7 +130,8 @@ impl<'a> Interpreter<'a> {
     }
 }
 
-/// Replaces all matches, or only the one with this index. Returns the new text and the number of replacements.
+/// Replaces all matches, or a single match if `only` gives its index. Returns the new text and the number of
+/// replacements.
 fn replace(
     regex: &Regex,
     text: &[u8],

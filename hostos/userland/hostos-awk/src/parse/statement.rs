@@ -213,7 +213,8 @@ impl Parser<'_> {
         }
     }
 
-    /// Returns whether parentheses hold all values of a `print`, as in `print (a, b)` but not in `print (a) (b)`.
+    /// Returns whether one pair of parentheses encloses all arguments of a `print`, as in `print (a, b)` but not in
+    /// `print (a) (b)`.
     fn is_at_enclosed_list(&self) -> bool {
         if !self.is_at("(") {
             return false;

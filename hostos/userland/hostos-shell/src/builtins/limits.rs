@@ -11,7 +11,7 @@ use crate::flow::Outcome;
 use crate::shell::Shell;
 use crate::sys;
 
-/// A letter, its resource, its description and its unit.
+/// An option letter of `ulimit`, the resource that it selects, and the resource's description and unit.
 type Limit = (u8, Resource, &'static str, &'static str);
 
 const LIMITS: [Limit; 16] = [

@@ -16,7 +16,8 @@ use crate::sys::{self, process};
 const NOT_FOUND_HANDLER: &[u8] = b"command_not_found_handle";
 
 impl Shell {
-    /// Runs the program that a search has found at `path`, if any, and waits for it.
+    /// Runs the program at `path` and waits for it. `path` is `None` if the search found no program, in which case the
+    /// command is handled as not found.
     pub(crate) fn run_program(&mut self, path: Option<Bytes>, fields: &[Bytes], turn: Turn) -> Outcome {
         let Some(path) = path else { return self.not_found(fields) };
         let may_replace = self.may_replace(turn);

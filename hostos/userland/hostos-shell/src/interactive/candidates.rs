@@ -1,4 +1,4 @@
-//! The words that the options of `compgen` and `complete` yield.
+//! Generates the completion candidates that the options of `compgen` and `complete` ask for.
 
 use shell_core::options::{SET, SHOPT};
 use shell_core::parse::KEYWORDS;
@@ -145,7 +145,7 @@ impl Shell {
         names.iter().filter(|name| name.starts_with(start)).map(|name| [directory, name].concat()).collect()
     }
 
-    /// Replaces a leading `~/` or `~user/`.
+    /// Expands a leading `~/` or `~user/` to the home directory.
     pub(super) fn with_home(&self, path: &[u8]) -> Bytes {
         match split_once(path, b'/') {
             Some(([b'~', user @ ..], rest)) if let Some(home) = self.tilde(user) => [&home, rest].join(&b'/'),

@@ -200,8 +200,8 @@ fn visible(prompt: &str) -> usize {
     columns
 }
 
-/// Reads exactly one byte, because later input may belong to the command being typed. Returns `None` at the end of
-/// input.
+/// Reads one byte of input, or returns `None` at the end of input. The editor does not read ahead, because input after
+/// the current line may be meant for the command that the line runs.
 fn read_byte() -> io::Result<Option<u8>> {
     let mut byte = Vec::new();
     fd::read(0, &mut byte, 1)?;

@@ -36,7 +36,7 @@ pub(crate) struct Session {
     pub(crate) completions: BTreeMap<Bytes, Flags>,
     /// The options of the completion in progress, for `compopt`.
     pub(crate) completing: Option<Flags>,
-    /// The terminal's settings as the last program that exited normally left them.
+    /// The saved terminal settings. They are updated whenever a program exits normally.
     modes: Option<Termios>,
     commands: usize,
 }
@@ -74,9 +74,9 @@ impl Shell {
         self.end_job_control();
     }
 
-    /// Updates the terminal's settings after a program has ended. If `keeps` is true, saves the current settings, so
-    /// that changes by a program such as `stty` last. Otherwise restores the saved settings, as is needed after a
-    /// program was killed.
+    /// Updates the terminal's settings after a program has ended. If `keeps` is true, saves the current settings, which
+    /// preserves the changes made by a program such as `stty`. Otherwise restores the saved settings, as is needed
+    /// after a program was killed.
     pub(crate) fn settle_terminal(&mut self, keeps: bool) {
         let Some(terminal) = self.descriptors.terminal else { return };
         match &self.session.modes {

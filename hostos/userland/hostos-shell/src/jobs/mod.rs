@@ -97,8 +97,8 @@ impl Jobs {
         self.list.retain(|job| job.id != id);
     }
 
-    /// Returns the combined state of the processes: running or stopped if any process is, or else how the last process
-    /// ended.
+    /// Returns the combined state of the processes. The state is running if any process is running, and otherwise
+    /// stopped if any process is stopped. If all have ended, it is the state of the last process.
     pub(crate) fn progress(&self, pids: &[Pid]) -> Progress {
         let known = pids.iter().filter_map(|pid| self.children.get(pid).copied());
         known

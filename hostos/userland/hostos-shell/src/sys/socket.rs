@@ -10,7 +10,7 @@ use nix::sys::socket::{self, AddressFamily, SockFlag, SockType, SockaddrStorage}
 
 const LOOKUP_LIMIT: Duration = Duration::from_secs(30);
 
-/// Connects to the first address of the host that answers.
+/// Tries the host's addresses in order, and returns the first socket that connects.
 pub(crate) fn dial(host: &str, port: u16, is_udp: bool) -> io::Result<RawFd> {
     let kind = if is_udp { SockType::Datagram } else { SockType::Stream };
     let mut socket = Err(io::Error::other("the host has no address"));

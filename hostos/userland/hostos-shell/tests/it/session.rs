@@ -1,4 +1,5 @@
-//! Tests reading commands from a pipe, compared with bash, and key by key from a terminal.
+//! Tests how the shell reads commands from a pipe, and key by key from a terminal. The results for a pipe are compared
+//! with bash.
 #![allow(unsafe_code, reason = "a controlling terminal is taken by ioctl in the child")]
 
 use std::fs::File;

@@ -56,7 +56,8 @@ pub(crate) fn assert_same_as_bash(scripts: impl Iterator<Item = String>) {
     assert!(differences.is_empty(), "{}", differences.join("\n"));
 }
 
-/// Each line is one script. In scripts with here-documents, `\n` stands for a line break.
+/// Checks that the scripts in `idioms.txt` behave as in bash. Each line of the file is one script. In scripts with
+/// here-documents, `\n` stands for a line break.
 #[test]
 fn idioms_of_units_mean_what_they_mean_in_bash() {
     let lines = include_str!("idioms.txt").lines().filter(|line| !line.is_empty() && !line.starts_with("# "));
@@ -65,7 +66,7 @@ fn idioms_of_units_mean_what_they_mean_in_bash() {
     );
 }
 
-/// Each paragraph is one script.
+/// Checks that the scripts in `scripts.txt` behave as in bash. Each paragraph of the file is one script.
 #[test]
 fn scripts_mean_what_they_mean_in_bash() {
     assert_same_as_bash(include_str!("scripts.txt").split("\n\n").map(str::to_owned));

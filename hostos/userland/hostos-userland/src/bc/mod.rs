@@ -1,6 +1,6 @@
 //! `bc`: POSIX's calculator with GNU's extensions, except `read()`, `void` and arrays as parameters.
 //!
-//! As in GNU bc, an error ends only the current statement. Unlike GNU bc, the program then exits with 1.
+//! As in GNU bc, an error ends only the current statement. Unlike in GNU bc, an error also makes the final exit code 1.
 
 mod machine;
 mod number;

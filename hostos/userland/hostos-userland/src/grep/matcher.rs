@@ -140,7 +140,8 @@ impl Matcher {
         }
     }
 
-    /// Finds a whole-word match. If a match ends inside a word, tries shorter matches before later ones.
+    /// Finds a whole-word match. If a match ends inside a word, shorter matches at the same position are tried before
+    /// the search moves on.
     fn find_word(&self, pattern: &Pattern, line: &[u8], mut from: usize) -> Found {
         let is_word = |character: Option<&[u8]>| {
             let text = character.and_then(|bytes| str::from_utf8(bytes).ok());

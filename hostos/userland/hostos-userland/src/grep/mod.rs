@@ -142,8 +142,8 @@ impl Walk<'_> {
         Ok(())
     }
 
-    /// Returns the name that filters such as `--include` match: the whole path of an operand, or else the last
-    /// component.
+    /// Returns the name to compare with filters such as `--include`. For a file named on the command line, this is the
+    /// whole path. For a file found inside a directory, it is the last component.
     fn filtered_name<'p>(&self, name: &'p Path) -> &'p Path {
         if self.parents.is_empty() {
             return name;

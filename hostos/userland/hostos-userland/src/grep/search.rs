@@ -1,4 +1,4 @@
-//! Reads one file line by line, and prints what is selected with its context.
+//! Reads one file line by line, and prints the selected lines with their context lines.
 
 use std::collections::VecDeque;
 use std::fs::File;
@@ -101,7 +101,8 @@ pub(super) struct Searcher<'a> {
     end: u8,
     has_colour: bool,
     has_printed: bool,
-    /// The number of the line that would continue the group printed last.
+    /// The line number that follows the last printed line. Printing any other line next starts a new group of context
+    /// lines.
     adjacent: Option<usize>,
     /// Whether a line of this file was suppressed because it is not text.
     has_withheld: bool,

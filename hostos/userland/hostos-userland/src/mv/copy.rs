@@ -14,7 +14,7 @@ use rustix::io::Errno;
 
 use crate::named;
 
-/// The kernel's limit for an attribute's value, and for the list of names.
+/// The kernel's size limit for the value of an extended attribute, and for a file's list of attribute names.
 const LONGEST_ATTRIBUTE: usize = 64 * 1024;
 
 /// A device and an inode.

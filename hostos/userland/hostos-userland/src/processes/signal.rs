@@ -106,7 +106,7 @@ pub(crate) fn pkill(args: Vec<OsString>) -> ExitCode {
     ExitCode::from(if sent == 0 { NOTHING } else { 0 })
 }
 
-/// Runs `killall`, which signals every process with exactly one of the given names.
+/// Runs `killall`, which signals every process whose name exactly matches any of the given names.
 pub(crate) fn killall(args: Vec<OsString>) -> ExitCode {
     let mut signal = Some(Signal::SIGTERM);
     let mut quiet = false;

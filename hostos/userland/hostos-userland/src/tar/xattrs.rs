@@ -8,7 +8,7 @@ use rustix::io::Errno;
 use unit_file::glob;
 
 const PREFIX: &str = "SCHILY.xattr.";
-/// The kernel's limit for a value, and for the list of names.
+/// The kernel's size limit for the value of an extended attribute, and for a file's list of attribute names.
 const MAX_ATTRIBUTE_BYTES: usize = 64 * 1024;
 
 type Attributes = Vec<(String, Vec<u8>)>;

@@ -1,4 +1,4 @@
-//! `systemd-tmpfiles`: creates, removes and ages the files that `tmpfiles.d` describes.
+//! `systemd-tmpfiles`: creates and removes files, and cleans up old files, as configured in `tmpfiles.d`.
 
 mod create;
 mod node;

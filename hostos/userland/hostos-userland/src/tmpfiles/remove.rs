@@ -44,7 +44,8 @@ fn unlink(parent: &Node, name: &OsStr, node: &Node) -> Result<()> {
     if node.metadata.is_dir() { fs::remove_dir(at) } else { fs::remove_file(at) }
 }
 
-/// Removes files that have been unused for longer than the line's age, except files that have their own line.
+/// Removes the files below `path` that have been unused for longer than the age in the `tmpfiles.d` line `line`. Files
+/// that have their own configuration line in `all` are kept.
 pub(super) fn clean(root: &Root, line: &Line, path: &Path, all: &[Line]) -> Result<()> {
     if !"dDeCX".contains(line.kind) {
         return Ok(());

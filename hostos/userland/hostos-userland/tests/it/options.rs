@@ -4,7 +4,7 @@ use std::process::{Command, Output, Stdio};
 
 const PROGRAM: &str = env!("CARGO_BIN_EXE_hostos-userland");
 
-/// The programs that by definition print an unknown option, ignore it, or treat it as an operand.
+/// The programs that are not meant to reject an unknown option. They print it, ignore it, or treat it as an operand.
 const WITHOUT_OPTIONS: &[&str] = &["[", "echo", "expr", "false", "nologin", "printf", "test", "true"];
 
 fn run(command: &mut Command) -> Output {

@@ -219,7 +219,7 @@ impl<'a> Evaluator<'a> {
     }
 }
 
-/// Returns the step of a leading `++` or `--`, and the text after it.
+/// If `text` starts with `++` or `--`, returns 1 or -1 respectively, and the text after the operator.
 fn increment(text: &[u8]) -> Option<(i64, &[u8])> {
     match skip_blanks(text) {
         [b'+', b'+', rest @ ..] => Some((1, skip_blanks(rest))),

@@ -37,7 +37,7 @@ impl Binary {
         }
     }
 
-    /// Returns the operator of an assignment such as `+=` that the text starts with.
+    /// If `text` starts with a compound assignment such as `+=`, returns its binary operator, such as `+`.
     pub(super) fn assigning(text: &[u8]) -> Option<Self> {
         Self::leading(text)
             .filter(|operator| text.get(operator.sign.len()) == Some(&b'='))

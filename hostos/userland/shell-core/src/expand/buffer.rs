@@ -21,9 +21,9 @@ pub(super) enum Mark {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Purpose {
     Fields,
-    /// A single string that keeps its quoting marks, for use as a pattern.
+    /// A single string for use as a pattern, with a record of which bytes were quoted.
     Pattern,
-    /// A single string without quoting marks.
+    /// A single string, with no record of which bytes were quoted.
     Text,
 }
 

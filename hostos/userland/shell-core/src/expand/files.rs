@@ -85,7 +85,8 @@ fn names(host: &dyn Host, directory: &[u8], wants_hidden: bool) -> Vec<Bytes> {
     names
 }
 
-/// Lists `top` and all directories below it, or with `with_files` everything below it. Does not follow symlinks.
+/// Lists `top` and all directories below it. If `with_files` is set, other files are listed too. Does not follow
+/// symlinks.
 fn tree(host: &dyn Host, top: Bytes, with_files: bool, with_links: bool) -> Vec<Bytes> {
     if !top.is_empty() && !host.test_file(b'd', &top) {
         return Vec::new();

@@ -8,7 +8,8 @@ use crate::ast::{Document, Redirect};
 use crate::text::{self, Reference, show};
 use crate::{Bytes, Result, quote};
 
-/// The redirection operators, ordered so that each comes before its prefixes.
+/// The redirection operators. An operator comes before any shorter operator that it starts with, such as `<<` before
+/// `<`.
 const OPERATORS: [&str; 12] = ["<<<", "<<-", "<<", "<&", "<>", "<", ">>", ">&", ">|", ">", "&>>", "&>"];
 
 impl Parser<'_> {

@@ -106,8 +106,8 @@ impl Parser<'_> {
         Ok(())
     }
 
-    /// Parses parenthesized commands inside a word. A line break among them does not start the outer line's
-    /// here-documents.
+    /// Parses parenthesised commands inside a word, as in `$(…)`. If the enclosing line has pending here-documents,
+    /// their text does not begin at a line break inside the parentheses.
     pub(super) fn substitution(&mut self) -> Result<List> {
         self.expect("(")?;
         let outer_documents = std::mem::take(&mut self.documents);

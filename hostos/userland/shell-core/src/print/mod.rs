@@ -60,7 +60,7 @@ struct Printer {
     out: Bytes,
     depth: usize,
     is_one_line: bool,
-    /// Here-documents whose text is due at the end of the line.
+    /// The here-documents whose text must be printed when the current line ends.
     documents: Vec<Rc<Document>>,
 }
 

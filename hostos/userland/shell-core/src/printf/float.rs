@@ -7,7 +7,8 @@ use crate::text::take_while;
 /// The largest decimal exponent of a `long double`.
 const MAX_EXPONENT: i64 = 4932;
 
-/// Removes the unsigned number that starts `text`, and formats it. `keeps_point` is the flag `#`.
+/// Consumes the unsigned number at the start of `text`, and formats it. `keeps_point` is true if the conversion has the
+/// flag `#`.
 pub(super) fn format(text: &mut &[u8], letter: u8, precision: usize, keeps_point: bool) -> String {
     if let Some(name) =
         ["inf", "infinity", "nan"].iter().find(|name| text.eq_ignore_ascii_case(name.as_bytes()))
@@ -37,7 +38,7 @@ pub(super) fn format(text: &mut &[u8], letter: u8, precision: usize, keeps_point
     format!("{whole}{separator}{fraction}{suffix}")
 }
 
-/// `0.DIGITS` times ten to the power of `point`.
+/// A decimal number with the value `0.DIGITS * 10^point`.
 struct Decimal {
     /// The decimal digits (0 to 9), without leading or trailing zeros.
     digits: Vec<u8>,

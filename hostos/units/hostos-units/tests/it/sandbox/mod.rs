@@ -79,8 +79,8 @@ fn prepare() -> bool {
     true
 }
 
-/// Runs `probe.sh` under each pair of sandbox keys whose first key `selects` accepts, and returns one line of results
-/// per pair. Each key is also paired with itself.
+/// Runs `probe.sh` under pairs of sandbox keys, and returns one line of results per pair. A pair is run only if
+/// `selects` returns true for its first key. Each key is also paired with itself.
 fn observe(world: &World, selects: fn(&str) -> bool) -> Vec<String> {
     let keys = read("keys.txt");
     let keys: Vec<_> = keys.lines().filter_map(|line| line.split_once(' ')).collect();
