@@ -196,7 +196,7 @@ impl Plain {
         })
     }
 
-    /// A file of this machine on the host.
+    /// Returns the path of the file `name` in this machine's directory on the host.
     #[must_use]
     pub fn path(&self, name: &str) -> PathBuf {
         self.dir.path().join(name)

@@ -56,7 +56,7 @@ impl User {
         Ok(user)
     }
 
-    /// Makes one of the references' QEMUs the user's `qemu-system-x86_64`.
+    /// Links the user's `qemu-system-x86_64` to the QEMU release `name`, which is one of the reference programs.
     pub(crate) fn use_qemu(&self, name: &str) -> Result<()> {
         let program = installed(name).with_context(|| format!("no {name}: `cargo xtask test` unpacks it"))?;
         let link = self.home.join(".local/bin/qemu-system-x86_64");
@@ -96,8 +96,8 @@ impl User {
         Ok(programs)
     }
 
-    /// Makes a file or directory that is next to the image or to rmachine readable for the user, at the same relative
-    /// location.
+    /// Gives the user read access to a file or directory that is next to the image or to rmachine. The user finds it at
+    /// the same relative location.
     pub(crate) fn add_neighbour(&self, path: &Path) -> Result<()> {
         reachable(path, self.home.parent().context("a directory")?).map(drop)
     }

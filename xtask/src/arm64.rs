@@ -23,7 +23,7 @@ pub(crate) const CHECKED: &[&str] = &[
     "machine/drivers/kvm-probe",
 ];
 
-/// The unit tests that qemu-user cannot run, by a part of the name.
+/// The unit tests that qemu-user cannot run, each identified by a substring of its name.
 const NEED_A_KERNEL: &[&str] = &[
     // qemu-user does not pass `bpf` on.
     "bpf::tests::the_kernel_accepts",

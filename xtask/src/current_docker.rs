@@ -1,7 +1,7 @@
 //! Installs a current Docker under `target/references` for tests and benchmarks. This includes the client with buildx
 //! and compose, and the Debian 13 programs that the benchmarks compare against.
 //!
-//! The client is in PATH as `docker-current`, a link into a directory that has `cli-plugins` beside it.
+//! The client is in PATH as the link `docker-current`. The directory `cli-plugins` is next to the link's target.
 
 use std::fs;
 use std::os::unix::fs::symlink;

@@ -42,7 +42,7 @@ pub(crate) fn write(programs: &Path, check: bool) -> Result<()> {
     manual_pages(programs, Arch::NATIVE, &Args { check })
 }
 
-/// Runs the generator that was built for `arch` into the directory `programs`.
+/// Runs the generator of the manual's pages. The generator is in the directory `programs`, and was built for `arch`.
 pub(crate) fn manual_pages(programs: &Path, arch: Arch, args: &Args) -> Result<()> {
     let program = programs.join(MANUAL_PAGES);
     let emulator = images::programs::emulator(arch);

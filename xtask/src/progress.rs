@@ -15,7 +15,7 @@ impl Progress {
         Self { began: Instant::now(), done: Vec::new() }
     }
 
-    /// Runs one stage; what it prints appears between its two lines.
+    /// Runs and times one stage, and prints a line at its start and at its end.
     pub(crate) fn stage<T>(&mut self, name: &str, work: impl FnOnce() -> Result<T>) -> Result<T> {
         eprintln!("==> {name}");
         let began = Instant::now();

@@ -77,12 +77,12 @@ pub(crate) fn on_demand(package: &str) -> Result<()> {
     install(&[entry.with_context(|| format!("xtask/packages.toml does not list {package}"))?].into())
 }
 
-/// Installs what runs machines of `arch`.
+/// Installs the packages that are needed to run machines of `arch`.
 pub(crate) fn machine_tools(arch: Arch) -> Result<()> {
     install(&Packages::read()?.machines.remove(arch.name()).unwrap_or_default())
 }
 
-/// Installs what builds the programs of a foreign architecture.
+/// Installs the packages that are needed to cross-compile the programs for `arch`.
 pub(crate) fn cross_tools(arch: Arch) -> Result<()> {
     install(&Packages::read()?.cross.remove(arch.name()).unwrap_or_default())
 }

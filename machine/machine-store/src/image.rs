@@ -1,7 +1,8 @@
-//! Releases that machines boot, as directories `images/ID/`. `ID` is the version and the first digits of the manifest's
-//! digest, so that two builds of one version can coexist.
+//! Releases that machines boot, stored as directories `images/ID/`. `ID` is the version and the first digits of the
+//! manifest's digest, so that two builds of one version can coexist.
 //!
-//! A release is copied in and checked once. Later uses compare sizes and times only.
+//! A release is verified once, when it is copied into the store. When it is used later, only the sizes and timestamps
+//! of its files are compared.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File, OpenOptions};

@@ -89,7 +89,7 @@ impl Store {
             .map_err(|source| StoreError::Write { path: dir.to_owned(), source })
     }
 
-    /// Waits until no other rmachine works on this machine.
+    /// Takes a machine's lock, waiting up to `limit` for another process to release it.
     pub fn lock_machine(
         &self,
         name: &MachineName,
@@ -122,12 +122,12 @@ impl Store {
         matches!(self.announce(name), Ok(None))
     }
 
-    /// Waits until no other rmachine generates keys of the store.
+    /// Takes the lock for generating the store's keys, waiting up to `limit` for another process to release it.
     pub fn lock_certs(&self, limit: Duration) -> Result<Lock, StoreError> {
         self.lock("certs", "the keys of the store", limit, &|| false)
     }
 
-    /// Waits until no other rmachine changes this cluster.
+    /// Takes the lock for changing this cluster, waiting up to `limit` for another process to release it.
     pub fn lock_cluster(&self, name: &MachineName, limit: Duration) -> Result<Lock, StoreError> {
         self.lock(&format!("cluster-{name}"), &format!("cluster `{name}`"), limit, &|| false)
     }
@@ -138,7 +138,7 @@ impl Store {
         self.root.join("clusters").join(name.as_str())
     }
 
-    /// Waits until no other rmachine adds or removes images.
+    /// Takes the lock for adding or removing images, waiting up to `limit` for another process to release it.
     pub fn lock_images(&self, limit: Duration) -> Result<Lock, StoreError> {
         self.lock("images", "the images of the store", limit, &|| false)
     }
@@ -148,12 +148,13 @@ impl Store {
         self.lock("downloads", "an image that is being fetched", limit, give_up)
     }
 
-    /// Waits until no other create imports a disk image at a provider.
+    /// Takes the lock for importing a disk image at a provider, waiting up to `limit` for the lock to be free.
     pub fn lock_disk_images(&self, limit: Duration, give_up: &dyn Fn() -> bool) -> Result<Lock, StoreError> {
         self.lock("disk-images", "the import of a disk image", limit, give_up)
     }
 
-    /// Waits until no other command changes the firewalls of this cluster's members.
+    /// Takes the lock for changing the firewalls of this cluster's members, waiting up to `limit` for the lock to be
+    /// free.
     pub fn lock_firewalls(
         &self,
         cluster: &MachineName,
@@ -163,7 +164,7 @@ impl Store {
         self.lock(&format!("firewall-{cluster}"), &format!("the firewall of `{cluster}`"), limit, give_up)
     }
 
-    /// Waits until no other machine is joining this cluster.
+    /// Takes the lock for joining this cluster, waiting up to `limit` while another machine is joining.
     pub fn lock_joins(
         &self,
         cluster: &MachineName,
@@ -274,15 +275,15 @@ impl Store {
 
     /// Writes the record of a machine. The caller holds the machine's lock.
     ///
-    /// Until the driver may have created something, the record is not synced to disk. It need not survive a crash of
-    /// the workstation, because the local processes do not survive that crash either.
+    /// The record is synced to disk only once `create` has reached the driver. Before that, the driver has created
+    /// nothing that could outlive a crash of the workstation, so the record need not survive a crash either.
     pub fn save(&self, record: &Record) -> Result<(), StoreError> {
         // This name refers to this machine from now on.
         let _ = fs::remove_file(self.root.join(RENAMED).join(record.name.as_str()));
         self.save_in(&self.machine(&record.name), record)
     }
 
-    /// Writes the record of a machine whose directory is still a draft.
+    /// Writes a machine's record into `dir`, which need not be the machine's final directory.
     pub fn save_in(&self, dir: &Path, record: &Record) -> Result<(), StoreError> {
         self.make_dir(dir)?;
         keep_legacy(dir)?;

@@ -18,7 +18,8 @@ const LEASE_SECONDS: u32 = 24 * 3600;
 /// The switch's own hardware address.
 pub(crate) const OWN: Mac = Mac([0x02, 0x72, 0x6d, 0x61, 0x63, 0x01]);
 
-/// Returns the reply to a frame that is a DHCP request for the switch, and whether the lease is new.
+/// Answers a DHCP request that is meant for the switch. Returns the reply frame and whether the lease is new, or `None`
+/// if `frame` gets no reply.
 pub(crate) fn answer(frame: &[u8], network: Network, leases: &mut Leases) -> Option<(Vec<u8>, bool)> {
     let request = request(frame)?;
     if request.address(option::SERVER).is_some_and(|server| server != network.switch()) {
@@ -110,7 +111,7 @@ pub(crate) mod tests {
     const ACK: u8 = 5;
     const NAK: u8 = 6;
 
-    /// A client's frame.
+    /// Builds the Ethernet frame of a DHCP client's request.
     pub(crate) fn request_frame(mac: Mac, kind: u8, options: &[u8]) -> Vec<u8> {
         let mut bootp = vec![0; BOOTP];
         bootp[..3].copy_from_slice(&[1, 1, 6]);

@@ -93,7 +93,8 @@ fn find_disk(shell: &Shell, record: &Record) -> Result<String, DriverError> {
         .hint("use a `metal` image, or another disk"))
 }
 
-/// Warns if a DHCP server has not recognised our system.
+/// Warns if DHCP has not given our system the addresses that it gave the old system, and then leaves the user time to
+/// press Ctrl-C.
 fn check_leases(shell: &Shell, record: &Record, session: &Session<'_>) -> Result<(), DriverError> {
     let start = Instant::now();
     let mut missing = record.kept.leases.clone();

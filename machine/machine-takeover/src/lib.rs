@@ -111,7 +111,8 @@ pub fn closing_note(machine: &MachineDir) -> Result<String, DriverError> {
 }
 
 /// Finds out which system the server runs after an interrupted takeover. Returns `None` if the takeover must start from
-/// the beginning, because there is no record, or the old system runs and the installer has not finished the disk.
+/// the beginning. That is the case if there is no record, or if the old system is running and the installer never
+/// finished writing the disk.
 fn resume(
     earlier: Option<Record>,
     request: &dyn Request,

@@ -24,9 +24,9 @@ pub(crate) struct Record {
     /// The public ssh key of the installer and of the installed system.
     pub(crate) host_key: String,
     pub(crate) disk: Disk,
-    /// What the user has named as the disk and as the image.
+    /// The values of `--hostos-disk` and `--hostos-image`, if the user gave them.
     pub(crate) named: [Option<String>; 2],
-    /// The digest of the config that the disk was last given.
+    /// The digest of the Ignition config that was last sent to the installer for the disk.
     pub(crate) config_digest: String,
     pub(crate) drivers: Drivers,
     pub(crate) kept: Kept,

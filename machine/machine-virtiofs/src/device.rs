@@ -46,7 +46,7 @@ pub(crate) struct Device<H> {
     handle: H,
     memory: Memory,
     rings: [Ring; RINGS],
-    /// Which rings may hold requests although the guest will not kick again.
+    /// For each ring, whether it may hold requests that must be served without waiting for another kick from the guest.
     busy: [bool; RINGS],
     /// When the waiting `FORGET`s are served.
     forgets_due: Option<Instant>,

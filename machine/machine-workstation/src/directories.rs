@@ -120,7 +120,7 @@ pub(crate) fn warm_up(context: &Context, name: &MachineName) {
     }
 }
 
-/// Returns the shares that [`share`] created and the user never named.
+/// Returns the on-demand shares: the shares that [`share`] created without the user explicitly asking for them.
 pub(crate) fn on_demand(machine: &Machine) -> Vec<Directory> {
     machine.driver.directories().into_iter().filter(Directory::is_on_demand).collect()
 }

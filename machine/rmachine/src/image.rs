@@ -184,7 +184,7 @@ pub(crate) fn is_at_hand(context: &Context, arch: Arch) -> bool {
     }
 }
 
-/// Returns the images that a repeated `--image` names.
+/// Returns the images that the `--image` flags name, by architecture. Fails if two images have the same architecture.
 pub(crate) fn one_of_each(context: &Context, wanted: &[String]) -> Result<BTreeMap<Arch, Image>, Failure> {
     let mut images = BTreeMap::new();
     for wanted in wanted {

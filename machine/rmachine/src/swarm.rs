@@ -121,7 +121,8 @@ fn setting(flag: &str) -> Option<(&str, &str)> {
     pair.filter(|(name, _)| ["strategy", "overcommit", "timeout"].contains(name))
 }
 
-/// Returns the settings that a master's flags change.
+/// Validates the `--swarm-*` flags, and returns the endpoint settings that they change. Only a master's flags change
+/// any setting.
 fn settings(options: &SwarmOptions) -> Result<Vec<(&str, &str)>, Failure> {
     let strategy =
         Some(("strategy", options.strategy.as_str())).filter(|(_, it)| !["", "spread"].contains(it));

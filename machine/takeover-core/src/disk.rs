@@ -92,7 +92,7 @@ impl Disk {
         }
     }
 
-    /// Returns the drivers that a release lacks to boot from this disk.
+    /// Returns the kernel drivers that are needed to boot from this disk but are missing from a release's `drivers`.
     #[must_use]
     pub fn missing_drivers(&self, drivers: &Drivers) -> Vec<String> {
         let lacking = self.modules.iter().filter(|module| !drivers.boot.contains(*module));

@@ -116,7 +116,8 @@ pub fn set_descriptor_limit(pid: i32, count: u64) -> io::Result<()> {
     Ok(())
 }
 
-/// Keeps the processes that this process starts among its descendants, even if they daemonize.
+/// Makes this process a child subreaper, so that it remains an ancestor of the processes that it starts even if they
+/// daemonise.
 pub fn adopt_descendants() -> io::Result<()> {
     Ok(nix::sys::prctl::set_child_subreaper(true)?)
 }

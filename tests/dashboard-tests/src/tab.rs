@@ -85,7 +85,7 @@ impl Tab<'_> {
         self.type_text(text);
     }
 
-    /// The status of a request with the page's credentials.
+    /// Sends a request with the page's credentials, and returns the HTTP status of the response.
     pub fn status_of(&self, method: &str, path: &str) -> Value {
         self.eval(&format!("statusOf({method:?}, {path:?})"))
     }

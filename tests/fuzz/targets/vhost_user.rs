@@ -1,4 +1,5 @@
-//! Fuzzes the virtiofs device with guest memory that contains a running queue, followed by further messages from QEMU.
+//! Fuzzes the virtiofs device. Each input supplies the guest's memory, which contains a running queue, and further
+//! messages from QEMU.
 #![no_main]
 
 use std::io::{self, IoSlice, Write as _};

@@ -139,7 +139,7 @@ impl<'a> Resolver<'a> {
         found
     }
 
-    /// The modules from which this one imports everything.
+    /// Returns the modules from which `module` has a glob import.
     fn globs(&mut self, module: ModuleId, user: Option<ModuleId>) -> Vec<ModuleId> {
         let mut modules = Vec::new();
         for declaration in self.visible(module, "*", user) {

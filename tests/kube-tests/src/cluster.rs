@@ -194,7 +194,7 @@ impl Cluster {
         command
     }
 
-    /// Runs steps on the workstation.
+    /// Returns a `Story`, which runs test steps on this cluster's workstation.
     #[must_use]
     pub fn story(&self) -> Story<'_> {
         Story::new(self.dir(), |program| self.workstation(program))

@@ -12,7 +12,7 @@ pub const EVERYDAY: &[&str] = &[
     "jobs", "mounts", "limits", "balancer", "docker", "secrets",
 ];
 
-/// The steps of one cluster.
+/// Runs test steps against one cluster, and collects their failures.
 pub struct Story<'a> {
     steps: PathBuf,
     workstation: Box<dyn Fn(&Path) -> Command + Sync + 'a>,

@@ -229,7 +229,7 @@ impl Computer {
             .replace(['\r', '\x1b'], "")
     }
 
-    /// Waits until its console shows `text`.
+    /// Waits until the computer's console shows `text`.
     ///
     /// # Errors
     /// The text does not appear within the limit.

@@ -120,7 +120,7 @@ impl Lan {
     }
 }
 
-/// The router's network namespace, as a process that sleeps in it.
+/// The router's network namespace, which is kept alive by a process that sleeps in it.
 struct Namespace {
     holder: Daemon,
     /// The last byte of the first address that the router leases.

@@ -24,7 +24,7 @@ pub struct Home {
 }
 
 impl Home {
-    /// Returns when all managers are ready. They have no floating address yet.
+    /// Starts the cluster, and waits until all managers are ready. They have no floating address yet.
     #[must_use]
     pub fn start(lab: &Lab) -> Self {
         let home = Self { managers: std::array::from_fn(|_| lab.node()), client: lab.node() };
@@ -77,7 +77,7 @@ impl Home {
         }
     }
 
-    /// What a manager's member of the store reports.
+    /// Returns the status that the store member on this manager reports.
     #[must_use]
     pub fn store_status(&self, node: &Node) -> Value {
         let line = format!("{CURL} -d '{{}}' https://{}:2379/v3/maintenance/status", node.address);
@@ -100,7 +100,7 @@ impl Home {
         self.managers.iter().filter(|other| other.name != node.name).collect()
     }
 
-    /// Drains the other managers until this one holds [`ADDRESS`].
+    /// Moves [`ADDRESS`] to `node` by temporarily draining the other managers.
     pub fn move_to(&self, node: &Node) {
         let drain = |method: &str| {
             for other in self.others(node) {

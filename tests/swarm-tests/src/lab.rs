@@ -29,7 +29,7 @@ impl Lab {
         Some(Self { switch, nodes: AtomicU8::new(0) })
     }
 
-    /// The file of the network namespace that holds the bridge, whose name is `switch`.
+    /// Returns the path of the file for the bridge's network namespace. The bridge is named `switch`.
     #[must_use]
     pub fn network(&self) -> String {
         self.switch.file("net")
@@ -41,7 +41,7 @@ impl Lab {
         self.swarm_with_managers(1)
     }
 
-    /// A swarm whose first nodes are managers.
+    /// Starts a swarm whose first `managers` nodes are managers and whose other nodes are workers.
     #[must_use]
     pub fn swarm_with_managers<const N: usize>(&self, managers: usize) -> [Node; N] {
         let nodes: [Node; N] = std::array::from_fn(|_| self.node());

@@ -19,7 +19,8 @@ pub fn file(release: &str, name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../released").join(release).join(name)
 }
 
-/// Writes the installed busybox into an archive's data directory after it was unpacked. Modification times stay.
+/// Writes the installed busybox into `data`, the data directory of an unpacked archive. The files keep their
+/// modification times.
 pub fn restore_busybox(release: &str, archive: &str, data: &Path) -> io::Result<()> {
     let program = crate::installed("busybox").ok_or_else(|| io::Error::other("busybox is not installed"))?;
     let mut busybox = std::fs::read(&program)?;

@@ -58,14 +58,14 @@ pub struct Wait {
 }
 
 impl Wait {
-    /// Polls every 50 ms.
+    /// Creates a wait that polls every 50 ms for up to `limit`.
     #[must_use]
     pub const fn up_to(limit: Duration) -> Self {
         let pause = Duration::from_millis(50);
         Self { limit, shortest_pause: pause, longest_pause: pause, divisor: 1 }
     }
 
-    /// Polls at another interval.
+    /// Sets a fixed interval of `pause` milliseconds between polls.
     #[must_use]
     pub const fn every_ms(self, pause: u64) -> Self {
         self.backing_off_ms(pause, pause, 1)

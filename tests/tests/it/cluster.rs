@@ -45,7 +45,7 @@ fn a_cluster_survives_outages_of_all_machines() -> Result<()> {
     all_come_back_from_a_reboot(&cluster)
 }
 
-/// Three machines with the key `greeting` and the running unit `hello.service`.
+/// Creates a cluster of three machines that stores the key `greeting` and runs the unit `hello.service`.
 fn cluster_at_work() -> Result<Cluster> {
     let cluster = Cluster::create("demo", &MACHINES, &[])?;
     ensure!(cluster.is_healthy());

@@ -20,7 +20,7 @@ impl Drop for KillOnDrop {
 
 const UEFI: &str = "/usr/share/ovmf/OVMF.fd";
 
-/// A machine without a disk on the cluster's switch.
+/// Starts a diskless machine that is connected to the cluster's switch.
 fn bare(here: &Workstation, mac: &str, firmware: Option<&str>) -> Result<KillOnDrop> {
     let netdev = "stream,id=n0,server=off,addr.type=unix,addr.path=clusters/pxe/switch.sock";
     let device = format!("virtio-net-pci,netdev=n0,mac={mac},bootindex=0");

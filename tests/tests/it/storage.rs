@@ -11,7 +11,7 @@ use system_tests::{Plain, ran};
 
 const FILES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/storage");
 
-/// Makes the disks, and an image of busybox with this host's `nft` and `iptables`.
+/// The script that creates the disks, and a busybox image with this host's `nft` and `iptables`.
 const PREPARE: &str = r#"
     for disk in xfs btrfs-1 btrfs-2; do zstd -qd --sparse "$1/$disk.img.zst" -o $disk.img; done
     truncate -s 32M blank-1.img blank-2.img

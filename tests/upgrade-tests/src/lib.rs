@@ -66,7 +66,7 @@ pub fn client_url(number: usize) -> String {
     format!("http://127.0.0.{number}:2379")
 }
 
-/// Starts one member of a store of `size`.
+/// Starts member `number` of a store that has `size` members.
 pub fn store_member(programs: &Path, data: &Path, number: usize, size: usize) -> Daemon {
     let peer_url = |number| format!("http://127.0.0.{number}:2380");
     let members: Vec<String> = (1..=size).map(|number| format!("n{number}={}", peer_url(number))).collect();

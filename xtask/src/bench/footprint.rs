@@ -81,7 +81,7 @@ fn measure(guest: &Guest, name: &str) -> Result<(f64, Vec<(String, f64)>)> {
     Ok((used, processes(guest)?))
 }
 
-/// Each process' share (Pss), largest first.
+/// Returns each process's name and its share of the memory (PSS) in MiB, largest first.
 fn processes(guest: &Guest) -> Result<Vec<(String, f64)>> {
     let listed = guest.ssh(
         // A thread of the kernel has no memory of its own, and a process may end meanwhile.

@@ -46,7 +46,7 @@ impl Guest {
         cargo::output(ssh.args(["-p", port.trim(), "root@127.0.0.1", command]))
     }
 
-    /// The guest's own time at each stage, and when it was ready.
+    /// Returns the guest's uptime at each boot stage, and its uptime when it became ready.
     pub(super) fn stages(&self) -> Result<(Vec<(Stage, Duration)>, Duration)> {
         let text = self.rmachine(&["logs", "--log", "stages", NAME])?;
         let mut stages = Vec::new();

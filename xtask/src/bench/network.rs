@@ -36,7 +36,7 @@ pub(super) fn figures() -> Result<Value> {
     Ok(json!({ "published port": inward, "to the workstation": outward }))
 }
 
-/// A machine whose container `server` publishes `program` on port 7000.
+/// Creates a machine that runs `program` in the container `server`, which publishes port 7000.
 fn machine(program: &Path, forwarded_by_qemu: SocketAddr) -> Result<Guest> {
     let script = format!(
         "#!/bin/sh\nexec qemu-system-x86_64 \"$@\" -device virtio-net-pci,netdev=plain,romfile= \

@@ -99,7 +99,7 @@ fn in_scratch(work: impl FnOnce(&Path) -> Result<Value>) -> Result<Value> {
     Ok(figures)
 }
 
-/// What the machines in a directory cost once they have settled.
+/// Waits for the machines in `dir` to settle, and then measures their idle CPU and memory use.
 fn idle_cost(dir: &Path) -> Result<Value> {
     thread::sleep(SETTLE);
     let before = Cpu::of(dir);
@@ -222,8 +222,8 @@ impl Bench {
         self.record("idle memory, MiB", memory.map(|processes| processes.iter().map(|(_, mib)| mib).sum()));
     }
 
-    /// Runs `work` on both machines in turn. Records the median time, the first round's time and the workstation's mean
-    /// CPU share.
+    /// Runs `work` on both machines in turn. Records the median time, the first round's time, and the mean CPU time
+    /// spent outside the guest.
     fn in_turn(
         &mut self,
         name: &str,

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 
 use crate::{cargo, setup};
 
-/// A name, a script, and how often each shell runs it.
+/// The workloads, each with its name, its script, and the number of times that each shell runs the script.
 const WORK: [(&str, &str, usize); 3] = [
     ("start", ":", 301),
     ("builtins", BUILTINS, 7),

@@ -22,7 +22,7 @@ struct Row {
     what: String,
     part: Part,
     figure: Vec<String>,
-    /// What `figure` is divided by.
+    /// The path of the measured value by which `figure` is divided, if the row is a ratio.
     of: Option<Vec<String>>,
     /// The bound that the figure should meet. Without a bound, the figure is only reported.
     bound: Option<Bound>,

@@ -34,8 +34,8 @@ pub(super) enum Ring {
 }
 
 impl Test {
-    /// Returns whether the test belongs to one of the workspace's default members. A plain `cargo test` runs those
-    /// crates, so they mark tests that need the setup as ignored.
+    /// Returns whether the test belongs to one of the workspace's default members. In those crates, tests that need the
+    /// setup are marked as ignored, so that a plain `cargo test` skips them.
     pub(super) fn is_of_default_member(&self) -> bool {
         self.package == "rmachine" || crate::tidy::PURE.contains(&self.package.as_str())
     }

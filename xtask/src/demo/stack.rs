@@ -99,7 +99,7 @@ impl Demo {
         cargo::output(&mut self.shell(&format!("docker {arguments}"))?)
     }
 
-    /// A script whose `docker` talks to the first machine.
+    /// Builds a command that runs `script` with `docker` pointed at the first machine.
     pub(super) fn shell(&self, script: &str) -> Result<Command> {
         let environment = self.rmachine(&["env", "--shell", "sh", MACHINES[0]])?;
         let mut command = Command::new("sh");

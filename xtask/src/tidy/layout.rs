@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use crate::workspace::Package;
 
-/// The number of crates whose names fit on one screen.
+/// The maximum number of crates in one directory, chosen so that their names fit on one screen.
 const MAX_CRATES_IN_A_DIRECTORY: usize = 26;
 /// The general libraries, which know nothing of the product.
 const LIBRARIES: &str = "hostos/lib";

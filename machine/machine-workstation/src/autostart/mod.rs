@@ -134,7 +134,7 @@ pub fn start(context: &Context) -> Result<ExitCode, Failure> {
     Err(Failure::because("could not run `rmachine start`", &error))
 }
 
-/// Builds the command `rmachine start`, as a login runs it.
+/// Builds the `rmachine start` command that starts these machines at login.
 pub(crate) fn start_command<'a>(
     context: &Context,
     names: impl IntoIterator<Item = &'a MachineName>,

@@ -13,7 +13,8 @@ use super::{remove_file, session};
 
 const NAME: &str = "rmachine-docker";
 
-/// Writes the login files for the next login, and returns the configuration directory that has them.
+/// Writes the files that serve the machine's socket from the next login on. Returns the configuration directory that
+/// contains the files.
 pub(crate) fn install(store: &Path, name: &MachineName, socket: &Path) -> Result<PathBuf, Failure> {
     let entry = Entry::of(store)?;
     install_for(&entry, name, socket)?;
@@ -59,7 +60,7 @@ WantedBy=sockets.target
     enable(&socket_unit, &link)
 }
 
-/// Removes this user's login files, whichever machine they are for.
+/// Removes the files that serve a machine's socket when this user logs in, whichever machine they are for.
 pub fn remove(store: &Path) -> Result<(), Failure> {
     // Without a home directory there are none.
     Entry::of(store).map_or(Ok(()), |entry| remove_from(&entry.config))

@@ -29,8 +29,8 @@ const IDLE: Duration = Duration::from_secs(15);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// How long to wait for a server to connect to its machine.
 const START_LIMIT: Duration = Duration::from_secs(10);
-/// The marker path on the machine that enables the unit which mounts shared directories. Without the marker, that unit
-/// does not start on a machine that booted without shared directories.
+/// The path of a marker on the machine. If the machine booted without shared directories, the unit that mounts shared
+/// directories starts only once this marker exists.
 const WANTED: &str = "/run/directories";
 
 /// Returns the path of the file in which a server writes its [`State`]. The server keeps the file locked.

@@ -54,7 +54,8 @@ pub fn check(kind: &dyn machine_driver::DriverKind) -> Result<(), Failure> {
     of_environment().map(drop)
 }
 
-/// Records the user's consent, and the agent of this environment.
+/// Records that the user allows the machine in `dir` to use the ssh agent, by saving the agent's socket path from this
+/// process's environment.
 pub fn allow(dir: &Path) -> Result<(), Failure> {
     Ok(machine_store::write_atomic(&dir.join(FILE), of_environment()?.as_os_str().as_bytes(), 0o600)?)
 }

@@ -97,7 +97,7 @@ struct State {
     starting: BTreeMap<String, Bindings>,
     /// The ports that containers in the host's network listen on.
     listening: Bindings,
-    /// The containers whose start waits for an answer.
+    /// The starting containers that are waiting to learn whether they may publish their ports, by claim number.
     claims: BTreeMap<u64, Value>,
     /// The task that is answering claims, if any.
     answers: JoinSet<()>,
@@ -114,7 +114,7 @@ struct State {
 }
 
 impl State {
-    /// Runs the companion's main loop. Without `url` the engine is not followed.
+    /// Runs the companion's main loop. If `url` is `None`, the companion does not follow the engine's events.
     async fn serve(&mut self, url: Option<String>, target: machine_ssh::Target) -> Result<ExitCode, Failure> {
         let failed = |error: io::Error| Failure::because("could not watch over ports", &error);
         let process = self.vm.as_fd().try_clone_to_owned().map_err(failed)?;

@@ -100,7 +100,7 @@ impl Engine {
         Ok(if runs { Bindings::new() } else { bindings_of_request(&container) })
     }
 
-    /// Returns the ports of a container whose numbers the user chose.
+    /// Returns the ports that a container publishes under port numbers chosen by the user.
     pub(super) async fn fixed(&self, name: &str) -> Result<Bindings, Error> {
         Ok(bindings_of_request(&self.json(Request::inspect(name)).await?))
     }

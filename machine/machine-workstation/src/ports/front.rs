@@ -31,8 +31,8 @@ pub(super) struct Front {
 }
 
 impl Front {
-    /// Complements an IPv4 forward, which QEMU keeps serving itself, with a listener on `::1` if the forward is on
-    /// `localhost` or on all addresses.
+    /// Adds a listener on `::1` to an IPv4 forward that is on `localhost` or on all addresses. QEMU keeps serving the
+    /// IPv4 forward itself.
     pub(super) fn beside(forward: &Forward) -> Self {
         let address = if forward.host_address.is_unspecified() { LOCALHOST } else { forward.host_address };
         let mut front = Self::default();
@@ -63,7 +63,7 @@ impl Front {
         }
     }
 
-    /// Serves a port through something other than QEMU's forwarding.
+    /// Wraps a listener that reaches the machine without using QEMU's forwarding.
     pub(super) fn of(listener: Listener) -> Self {
         Self { listeners: vec![listener], ..Self::default() }
     }

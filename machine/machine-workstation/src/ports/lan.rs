@@ -13,7 +13,7 @@ use super::{Request, call_companion};
 /// one machine, so it is not copied into clones and exports.
 const FILE: &str = "lan-ports";
 
-/// Returns whether the machine in this directory has the setting.
+/// Returns whether `--lan-ports` is on for the machine in this directory.
 pub fn is_on(dir: &Path) -> bool {
     dir.join(FILE).exists()
 }

@@ -102,7 +102,7 @@ impl ContainerPort {
     }
 }
 
-/// Keeps the QEMU processes that this process starts among its descendants, even though they daemonize. Raising the
+/// Makes this process remain an ancestor of the QEMU processes that it starts, even though they daemonise. Raising the
 /// backlog of QEMU's ports needs permission to trace QEMU, which some systems give only to its ancestors.
 pub fn adopt_hypervisors() {
     // Otherwise ssh and the engine keep QEMU's backlog there.
@@ -137,9 +137,11 @@ pub fn launch(context: &Context, machine: &Machine) -> Result<(), Failure> {
     command.spawn().map(drop).map_err(failed)
 }
 
-/// Waits until the engine has stopped the containers that started with the machine but publish a port that another
-/// program uses. Call it after [`launch`]. Returns a warning for each stopped container, and for each port that is
-/// known to have got another number because its own was taken.
+/// Waits until the engine has checked the containers that started with the machine. The engine stops a container if
+/// another program uses one of its published ports. Call this function after [`launch`].
+///
+/// Returns a warning for each stopped container, and for each port that is known to have been moved because its number
+/// was taken.
 pub fn await_review(machine: &Machine) -> Vec<String> {
     let may_conflict = machine.forwards_published_ports() && machine.record.host_options.cluster.is_none();
     if !may_conflict || !machine.record.is_complete() {
@@ -166,7 +168,8 @@ pub fn ensure(context: &Context, machine: &Machine) -> Result<(), Failure> {
     }
 }
 
-/// Queries the companion. A machine without a companion has no published ports here.
+/// Sends a request to the machine's companion, which is started if necessary, and returns the published ports. Returns
+/// no ports if the machine is stopped or needs no companion.
 pub fn call_companion(
     context: &Context,
     machine: &Machine,

@@ -26,7 +26,8 @@ impl ApiServer {
     }
 }
 
-/// Sends the ports to open, until the sender of `server` is dropped.
+/// Watches the Kubernetes Services, and sends the ports that should be open to `ports`. Returns when the sender of
+/// `server` is dropped.
 pub(super) async fn follow(
     is_wanted: bool,
     mut server: Receiver<Option<ApiServer>>,

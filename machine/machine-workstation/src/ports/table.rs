@@ -67,9 +67,9 @@ impl Table {
         self.published.iter().map(|(binding, opened)| opened.shown(*binding)).collect()
     }
 
-    /// Returns whether this machine is the only user of the port's number on the workstation. The number also counts as
-    /// ours if another of the machine's ports was moved to it, because that port moves away again when a container
-    /// publishes the number.
+    /// Returns whether this machine is the only user of the port's number on the workstation. That includes a number
+    /// that serves as a substitute for another of the machine's ports, because the substitute is given up as soon as a
+    /// container publishes that number.
     pub(super) fn holds(&self, port: MachinePort, recorded: &[Forward]) -> bool {
         // A front has a note if another program listens on IPv6.
         let whole = self.published.values().filter(|opened| opened.front.note.is_empty());

@@ -37,7 +37,7 @@ pub enum Sharing {
 }
 
 impl Sharing {
-    /// Returns the setting of the machine in this directory.
+    /// Returns whether the machine in this directory gets the workstation's proxy and certificates.
     pub fn of(dir: &Path) -> Self {
         if dir.join(OPT_OUT).exists() { Self::Off } else { Self::On }
     }
@@ -51,7 +51,7 @@ impl Sharing {
             .hint("give the engine a proxy with `--engine-env HTTPS_PROXY=URL`"))
     }
 
-    /// Stores the setting for the machine in this directory.
+    /// Records whether the machine in this directory gets the workstation's proxy and certificates.
     pub fn save(self, dir: &Path) -> Result<(), Failure> {
         let path = dir.join(OPT_OUT);
         match (Self::of(dir), self) {

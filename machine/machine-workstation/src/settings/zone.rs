@@ -18,10 +18,10 @@ const AREAS: [&str; 10] = [
     "Pacific",
 ];
 
-/// Returns the zone of the system at `root`, or `None` if `/etc/localtime` is a copy of an unknown zone.
+/// Returns the name of the time zone of the system at `root`, or `None` if the zone cannot be identified.
 ///
-/// A link names its zone, and a copy is compared with the installed zones. `/etc/timezone` comes last, since libc
-/// ignores it and it is often outdated.
+/// If `/etc/localtime` is a link, its target names the zone. If it is a copy, it is compared with the installed zones.
+/// `/etc/timezone` is the last resort, since libc ignores that file and it is often outdated.
 pub(super) fn name(root: &Path) -> Option<String> {
     let localtime = root.join("etc/localtime");
     let zones = root.join("usr/share/zoneinfo");

@@ -14,7 +14,7 @@ const TOO_MANY_CPUS: &str = "CPUs available";
 pub(super) struct Advice {
     /// The warnings for a container that was created. Clients print them.
     pub(super) warnings: Vec<String>,
-    /// A part of an error's message, and the hint that such an error gets.
+    /// A text to look for in the engine's error message, and the hint to add if the message contains that text.
     pub(super) hint: Option<(&'static str, String)>,
 }
 

@@ -17,7 +17,8 @@ use super::user_file;
 /// The context that needs no file: `DOCKER_HOST`, or the local socket.
 const DEFAULT: &str = "default";
 const CURRENT: &str = "currentContext";
-/// A field of our contexts' metadata: the context that was selected before any of ours.
+/// The metadata field in which an rmachine context records the context that was selected before the user switched to
+/// rmachine.
 const PREVIOUS: &str = "rmachine.previous";
 
 pub(crate) struct Contexts {
@@ -81,7 +82,7 @@ impl Contexts {
         user_file::write(&self.meta_dir(name).join("meta.json"), meta.to_string().as_bytes())
     }
 
-    /// Changes one key of `config.json`; all others keep their values.
+    /// Makes `name` the current context in `config.json`. The file's other keys keep their values.
     pub(super) fn select(&self, name: &str) -> Result<(), Failure> {
         if self.current()? == name {
             return Ok(());

@@ -6,7 +6,7 @@ use std::path::Path;
 
 use serde_json::Value;
 
-/// The engine's socket on a machine, and that of a local Docker.
+/// The usual paths of an engine's socket. They apply both to a machine's engine and to a local Docker.
 pub(super) const ENGINE_SOCKETS: [&str; 2] = ["/var/run/docker.sock", "/run/docker.sock"];
 /// The id of the group `docker` in the image's `/etc/group`.
 const MACHINE_GROUP: &str = "233";

@@ -134,7 +134,7 @@ pub(super) fn with_body(head: &[u8], body: &[u8]) -> Vec<u8> {
     request
 }
 
-/// Builds an error as the Docker API reports it. The connection ends after it.
+/// Builds an error response in the Docker API's format, with the header `Connection: close`.
 pub(super) fn error(status: http::StatusCode, method: &str, message: &str) -> Vec<u8> {
     let body = format!("{}\n", serde_json::json!({ "message": message }));
     let fields =

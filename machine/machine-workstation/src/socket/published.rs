@@ -59,7 +59,7 @@ pub(super) async fn check(
     Ok(Err(conflict))
 }
 
-/// Returns whether the engine chooses the number of a port.
+/// Returns whether a container's `HostConfig` leaves the number of any published port for the engine to choose.
 fn leaves_a_choice(host_config: &Value) -> bool {
     let is_fixed = |number: &str| number.parse::<NonZeroU16>().is_ok();
     host_config["PublishAllPorts"] == true
@@ -79,7 +79,7 @@ fn send_taken_ports(server: &Server) -> Result<(), Failure> {
     run_as_root(&machine, &format!("echo '{json}' > {path}.new && mv {path}.new {path}"))
 }
 
-/// Returns warnings where the ports of a new container differ from those that it would have with a local Docker.
+/// Returns warnings about the ways in which a new container's ports behave differently than with a local Docker.
 pub(super) fn warnings(server: &Server, request: &Value) -> Vec<String> {
     let name = &server.name;
     let is_local_only = |machine: &Machine| !lan::is_on(&machine.place.dir);
@@ -186,7 +186,7 @@ fn address_hint(server: &Server, (port, only_at): Binding) -> Option<(&'static s
     Some(("assign requested address", hint))
 }
 
-/// Returns the machine, if its published ports are opened here.
+/// Returns the server's machine, if that machine's published ports are forwarded to this workstation.
 pub(super) fn forwarding(server: &Server) -> Option<Machine> {
     Machine::load(&server.context, &server.name).ok().filter(Machine::forwards_published_ports)
 }

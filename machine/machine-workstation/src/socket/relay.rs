@@ -29,8 +29,8 @@ use super::{published, services};
 
 /// The timeout between two requests, and for reading a body that is searched for binds.
 const IDLE_LIMIT: Duration = Duration::from_secs(600);
-/// The longest wait for a client in two situations: for a client that is still sending to notice its response, and for
-/// a client to read the head of a raw stream.
+/// How long to wait for a client to notice a response that arrives while the client is still sending. The same limit
+/// applies when waiting for a client to read the head of a raw stream.
 const LINGER: Duration = Duration::from_millis(500);
 /// The timeout for a ping on an open connection. It is needed because a paused machine keeps its connections open but
 /// never answers.
@@ -88,7 +88,7 @@ pub(super) async fn serve(server: Arc<Server>, stream: UnixStream) {
     }
 }
 
-/// Returns whether the client may send another request.
+/// Handles one request, and returns whether the client may send another request.
 async fn handle(server: &Arc<Server>, client: &mut Client, mut request: Request) -> Result<bool, Rejection> {
     let unavailable = |failure: Failure| (StatusCode::SERVICE_UNAVAILABLE, server.explain(&failure));
     let call = Call::of(&request.method, &request.target);

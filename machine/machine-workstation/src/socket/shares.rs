@@ -111,7 +111,8 @@ impl Shares {
         Ok(prepared)
     }
 
-    /// Returns the path on the machine for each bind. If any bind is refused, nothing is created or shared.
+    /// Shares the sources of the binds, and returns each source's path on the machine. If any bind is refused, nothing
+    /// is created or shared.
     fn share<'a>(
         &self,
         binds: &'a [Bind],

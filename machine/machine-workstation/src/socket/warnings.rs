@@ -9,7 +9,8 @@ use nix::errno::Errno;
 use nix::unistd::{AccessFlags, access, getegid, geteuid};
 use serde_json::Value;
 
-/// The paths that a container expects to get from the system that runs it.
+/// The system paths that a container is meant to get from the machine and not from the workstation. Using them causes
+/// no warning.
 const MEANT_FOR_THE_MACHINE: &[&str] = &[
     "/boot",
     "/dev/full",

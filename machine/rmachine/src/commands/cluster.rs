@@ -187,7 +187,8 @@ struct Remove {
 }
 
 impl Action {
-    /// Returns the cluster whose lock the command holds throughout, and the command's name.
+    /// Returns the cluster's name and the command's name, if this command must hold the cluster's lock for as long as
+    /// it runs.
     fn exclusive(&self) -> Option<(&MachineName, &'static str)> {
         match self {
             Self::Join(args) => Some((&args.name, "cluster join")),

@@ -119,7 +119,7 @@ fn lock_all(context: &Context, names: &[MachineName]) -> Result<Vec<Lock>, Failu
     sorted.iter().map(|name| context.lock(name)).collect()
 }
 
-/// Creates the machines in parallel, and removes those that fail from their cluster.
+/// Creates the machines in parallel. If a machine fails, it is removed from its cluster.
 fn create_all(
     context: &Context,
     args: &Create,
@@ -200,7 +200,8 @@ fn port_hint(machine: &Machine) -> String {
     }
 }
 
-/// Runs every step from the record to a running engine; each is idempotent.
+/// Runs all steps of `create` that follow writing the machine's record, until the engine is running. Each step is
+/// idempotent.
 fn finish(
     context: &Context,
     args: &Create,

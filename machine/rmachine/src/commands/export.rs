@@ -25,7 +25,7 @@ use crate::commands::snapshot::{copy_disk, now, refuse_member};
 /// The newest export format that this version reads. Format 1, which release 0.2.0 reads, has the same layout but
 /// supports only amd64.
 pub(crate) const FORMAT: u32 = 2;
-/// The first file of an export.
+/// The name of the first file in an export, which describes the machine.
 pub(crate) const DESCRIPTION: &str = "machine.json";
 /// The directory of the image's files in an export.
 pub(crate) const IMAGE: &str = "image/";

@@ -285,7 +285,8 @@ struct Line<'a> {
     container: Option<&'a ContainerPort>,
 }
 
-/// Returns the permanent ports, then those that end with their container.
+/// Returns the lines of the port listing: first the permanent forwards, then the ports that are open only while their
+/// container runs.
 fn lines<'a>(kept: &'a [Forward], published: &'a [ContainerPort]) -> Vec<Line<'a>> {
     let of_kept = |forward| {
         let leads_to = |it: &&ContainerPort| it.port().is_behind(forward);

@@ -139,7 +139,8 @@ fn forget(context: &Context, name: &MachineName, mac: Mac) -> Result<ExitCode, F
     Ok(ExitCode::SUCCESS)
 }
 
-/// Keeps a machine that is being removed from joining again at its next boot.
+/// Revokes a machine's boot approval when the machine is removed, so that it does not rejoin the cluster at its next
+/// boot.
 pub(crate) fn revoke_approval(context: &Context, name: &MachineName) -> Result<(), Failure> {
     let Some(member) = joined::membership_of(context, name) else { return Ok(()) };
     let is_it = |known: &Known| known.machine_id().simple().to_string() == member.id;

@@ -276,7 +276,7 @@ fn keep_rotated_key(context: &Context, name: &MachineName) -> Result<(), Failure
     Ok(())
 }
 
-/// Stops and removes everything of a machine outside its directory.
+/// Stops a machine, and removes all of its resources that are outside its directory.
 fn remove_resources(context: &Context, name: &MachineName, erase: bool) -> Result<(), Failure> {
     let dir = context.store.machine(name);
     if !context.store.has(name)? {

@@ -45,7 +45,7 @@ pub(crate) fn run(context: &Context, args: &Ssh) -> Result<ExitCode, Failure> {
     connect(context, &name, &options, command)
 }
 
-/// Runs a command on a machine, or a shell; rmachine exits with the remote exit code.
+/// Runs a command or a shell on a machine, and returns the remote exit code.
 pub(crate) fn log_in(
     context: &Context,
     name: &MachineName,

@@ -45,7 +45,7 @@ pub(crate) struct Status {
     timeout: u32,
 }
 
-/// The timeout for reads from kv, fleet and the engine, in seconds before scaling.
+/// The default and minimum of `--timeout`, which limits reads from kv, fleet and the engine, in seconds.
 const ANSWER_SECONDS: u32 = 4;
 const LIMIT: Duration = Duration::from_secs(10);
 

@@ -31,8 +31,8 @@ pub(crate) fn run(context: &Context, args: &Swarm) -> Result<ExitCode, Failure> 
     Err(Failure::because("could not start swarm", &command.args(words).exec()))
 }
 
-/// Converts a discovery URL that no token service serves into a `nodes://` list of the machines that were created with
-/// that URL.
+/// Returns a `nodes://` list of the machines that were created with this discovery URL. Returns `None` if a token
+/// service serves the URL, or if there are no such machines.
 fn machines_of_token(context: &Context, url: &str) -> Option<String> {
     if url.is_empty() || discovery::is_served(context, url) {
         return None;

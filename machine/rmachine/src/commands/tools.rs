@@ -120,7 +120,7 @@ fn without_cluster_flag(words: &[String]) -> Vec<String> {
     words.iter().filter(|word| !drops(word)).cloned().collect()
 }
 
-/// Returns the cluster that is meant when none is named.
+/// Returns the named cluster, or the store's only cluster if `name` is `None`.
 pub(crate) fn only_cluster(context: &Context, name: Option<&MachineName>) -> Result<MachineName, Failure> {
     if let Some(name) = name {
         return Ok(cluster::load(context, name)?.name);

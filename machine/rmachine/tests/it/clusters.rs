@@ -22,7 +22,7 @@ struct Member {
     name: String,
     url: String,
     serves: bool,
-    /// The leader that this member names, if not the real one.
+    /// An outdated leader that this member reports instead of the real leader.
     stale_leader: Option<u64>,
     /// The number of requests that this mock member has refused for lack of a leader. A real member would have kept
     /// those requests waiting.

@@ -26,7 +26,7 @@ impl Engine {
     }
 }
 
-/// Returns the certificate and key of the first machine in `store` that has them.
+/// Returns a function that reads the certificate and key of the first machine in `store` that has them.
 pub(crate) fn identity(store: &Path) -> impl Fn() -> Option<(String, String)> + use<> {
     let store = store.to_owned();
     move || {

@@ -47,7 +47,7 @@ impl Site {
         Some(site)
     }
 
-    /// The cluster `demo`, whose members run these daemons.
+    /// Starts the cluster `demo`, whose members run these daemons.
     pub(crate) fn cluster(machines: u8, daemons: &str) -> Option<Self> {
         let site = Self::new(machines)?;
         site.certify_user("store/clusters/demo", Holder::Admin);

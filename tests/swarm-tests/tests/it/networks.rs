@@ -53,7 +53,8 @@ fn a_stopped_node_refuses_its_clients_until_it_is_back() {
     worker.wait_for(&through_worker, "web-1 web-2");
 }
 
-/// Hetzner's private networks have an MTU of 1450, whereas overlays assume 1500 by default.
+/// Tests an overlay on a network with a smaller MTU. Hetzner's private networks have an MTU of 1450, whereas overlays
+/// assume 1500 by default.
 #[test]
 fn large_responses_cross_a_network_with_a_smaller_mtu() {
     let Some(lab) = Lab::new() else { return };

@@ -79,7 +79,7 @@ fn reference_swarm(lab: &Lab) -> [Node; 2] {
     [manager, worker]
 }
 
-/// Each line with the indented lines below it.
+/// Splits a transcript into pairs of an unindented line and the indented lines below it.
 fn blocks(text: &str) -> Vec<(String, String)> {
     let mut blocks: Vec<(String, String)> = Vec::new();
     for line in text.lines() {

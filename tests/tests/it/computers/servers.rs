@@ -42,7 +42,7 @@ impl Site {
         Ok(Self { here, lan, key, _time_server: Daemon::spawn(&mut chronyd)? })
     }
 
-    /// A computer that is switched off.
+    /// Adds a computer with a watchdog whose timeout is `watchdog`. The computer is initially switched off.
     pub(super) fn computer(&self, watchdog: Duration) -> Result<Computer> {
         let manager = format!("[Manager]\nRuntimeWatchdogSec={}\n", watchdog.as_secs());
         let config = Config::default()

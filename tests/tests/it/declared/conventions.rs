@@ -6,7 +6,7 @@ use system_tests::{Config, Running};
 
 const DROP_IN: &str = "/etc/systemd/system/docker.service.d/50-options.conf";
 
-/// A command of the user `core`, and a part of what it prints.
+/// Commands to run as the user `core`, each with a part of its expected output.
 const EXAMPLES: &[(&str, &str)] = &[
     ("bash -lc 'echo editor=$EDITOR'", "editor=vi\n"),
     ("docker info --format '{{json .RegistryConfig}}'", "127.0.0.1:5000"),

@@ -85,7 +85,7 @@ impl<'a> Laptop<'a> {
         Ok(laptop)
     }
 
-    /// A session that lasts until it is dropped, like that of a desktop.
+    /// Opens a login session that stands in for a desktop session. It lasts until the returned process is dropped.
     fn log_in(&self) -> Result<Process> {
         Ok(Process { child: self.ssh("user", "cat").stdin(Stdio::piped()).spawn()? })
     }

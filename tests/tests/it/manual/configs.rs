@@ -9,7 +9,7 @@ use system_tests::{Plain, ran};
 const FILES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/configs/manual");
 const EXAMPLES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/examples");
 
-/// Makes a disk, and an image of busybox with what `wg-quick` needs.
+/// The script that creates a disk, and a busybox image with the programs that `wg-quick` needs.
 const PREPARE: &str = r#"
     truncate -s 512M data.img
     mkdir -p root/bin root/run root/usr/local/bin; cp "$1/effects.sh" .

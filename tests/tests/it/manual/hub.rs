@@ -40,7 +40,7 @@ impl Hub {
         Ok(Self { _registry: registry, dir })
     }
 
-    /// The certificate that its clients must trust.
+    /// Returns the path of the CA certificate that the registry's clients must trust.
     pub(super) fn ca(&self) -> PathBuf {
         self.dir.path().join("ca.pem")
     }

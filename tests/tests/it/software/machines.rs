@@ -18,7 +18,8 @@ pub struct Machines {
 }
 
 impl Machines {
-    /// Creates the cluster `site`, with further flags of `create`. A machine has 1 GiB unless they say otherwise.
+    /// Creates the cluster `site`, passing `flags` to `create`. Each machine has 1 GiB of memory unless the flags say
+    /// otherwise.
     pub fn new(flags: &[&str]) -> Result<Self> {
         let cluster = Cluster { here: Workstation::new()?, name: "site" };
         let create = ["create", "-d", "qemu", "--timeout", "300", "--cluster", cluster.name];

@@ -22,7 +22,7 @@ pub struct Namespaces {
 }
 
 impl Namespaces {
-    /// Nodes with the files, certificates and services of a cluster's machines.
+    /// Creates a site whose nodes have the same files, certificates and services as a cluster's machines.
     pub fn new() -> Result<Self> {
         let mut site = Self::empty(true)?;
         site.nodes = NODES.map(|_| site.lab.node()).into();

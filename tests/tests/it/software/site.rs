@@ -96,7 +96,7 @@ pub trait Site: Sync {
         Ok(())
     }
 
-    /// Gives a node an image from the archive of its files.
+    /// Imports an archive of a root file system into a node's engine, as the image `image`.
     fn import(&self, node: &str, archive: &Path, image: &str) -> Result<()> {
         self.sh(node, &format!("docker import '{}' {image}", archive.display())).map(drop)
     }

@@ -25,7 +25,8 @@ fn start<'a>(store: &'a Path, disk: &str, more: &str) -> Result<Computer<'a>> {
     Computer::start(store, &hardware)
 }
 
-/// Boots from the network, with this metadata in the machine's group, until the machine restarts.
+/// Boots the machine from the network with `metadata` in its Matchbox group, and waits until the machine has installed
+/// itself and restarts.
 fn install(here: &Workstation, metadata: &Value, disk: &str, network: &str) -> Result<()> {
     let store = here.store();
     let group = json!({ "profile": "own", "selector": { "mac": MAC }, "metadata": metadata });

@@ -20,7 +20,7 @@ use system_tests::{Config, Release, Workstation};
 
 const TIMEOUT: Duration = Duration::from_secs(240);
 
-/// The kernel argument of a release that the user's check refuses.
+/// The kernel argument that makes a release fail the health check in the machine's config.
 const UNHEALTHY: &str = "story.unhealthy";
 /// The kernel argument of a release that panics.
 const PANICS: &str = "rdinit=/missing";

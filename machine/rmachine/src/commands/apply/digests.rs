@@ -97,7 +97,8 @@ pub(super) fn update(run: &Run<'_>, name: &MachineName, keys: &[String]) -> Resu
     Ok(machine_store::write_atomic(&path, json!(digests).to_string().as_bytes(), 0o600)?)
 }
 
-/// Stores the digests of the machines that were created here, and removes those of former members.
+/// Publishes, in the cluster's store, the option digests of the machines that this workstation created. Also removes
+/// the digests of former members.
 pub(super) fn publish(run: &Run<'_>) -> Result<(), Failure> {
     let Some(record) = cluster::find(run.context, run.cluster)? else { return Ok(()) };
     if !record.is_routed() {

@@ -28,7 +28,8 @@ use crate::manager::Manager;
 
 const FILE: &str = "cluster.yaml";
 const SCHEMA: &str = "cluster.schema.json";
-/// Flags of a local machine whose stored values rmachine has chosen for this workstation.
+/// The flags of a local machine that are not exported, because rmachine chose their stored values to suit this
+/// workstation.
 const CHOSEN: [&str; 4] = ["ssh-port", "engine-port", "program", "image"];
 
 /// Flags of `cluster export`.

@@ -19,11 +19,11 @@ pub(super) struct Input {
     /// The file's path, as the user typed it.
     path: String,
     pub(super) file: File,
-    /// The options of each entry of `machines`, as they are compared.
+    /// The options of each entry of `machines`, normalised for comparison.
     pub(super) options: Vec<BTreeMap<String, String>>,
     pub(super) backups: Option<backup_core::Settings>,
     pub(super) stacks: Vec<stacks::Stack>,
-    /// The file's units, in the order in which they are stored.
+    /// The file's units, in the order in which they are submitted to the cluster.
     pub(super) units: Vec<units::Unit>,
 }
 

@@ -65,7 +65,8 @@ pub(super) fn observe(run: &Run<'_>) -> Result<Vec<Object>, Failure> {
     Ok(objects)
 }
 
-/// Lists the objects that match the file but do not run, which no step can fix.
+/// Returns a message for each object that matches the file but is not running. No step of a plan can fix such an
+/// object.
 pub(super) fn problems(run: &Run<'_>) -> Result<Vec<String>, Failure> {
     let kv = Kv::of(run.context, run.cluster)?;
     let mut problems = units::failures(run, &kv)?;

@@ -119,7 +119,8 @@ fn is_serving(observed: &Observed) -> bool {
         && observed.machines.iter().any(|found| found.serves && found.state != State::Unfinished)
 }
 
-/// Returns the file's machines that exist. A machine that does not belong to the cluster is an error.
+/// Returns the machines that the file lists and that already exist. Fails if one of them does not belong to the
+/// cluster.
 fn listed_members(run: &Run<'_>) -> Result<Vec<MachineName>, Failure> {
     let mut names = Vec::new();
     for group in &run.input.file.groups {
@@ -146,8 +147,8 @@ fn listed_members(run: &Run<'_>) -> Result<Vec<MachineName>, Failure> {
     Ok(names)
 }
 
-/// Returns a machine's original name if the file lists it under that name, but this storage path knows it as `name`.
-/// Such a machine must not be mistaken for one that the file does not list.
+/// Returns the name under which the file lists a machine, if the file uses the machine's original name instead of its
+/// local `name`. Without this lookup, the machine would seem to be missing from the file.
 fn name_in_file(run: &Run<'_>, name: &MachineName) -> Option<MachineName> {
     let original = roster::original_name(run.context, name)?;
     (run.input.group_of(name).is_none() && run.input.group_of(&original).is_some()).then_some(original)
@@ -221,7 +222,8 @@ fn add_nodes(context: &Context, record: &Cluster, machines: &mut [ObservedMachin
     Ok(())
 }
 
-/// Adds the options and the release of a machine that the file lists, and returns the release that it is to run.
+/// Fills in the current options and release of `found`, if the file lists that machine. Returns the machine together
+/// with the release that it should run.
 fn examine(
     run: &Run<'_>,
     mut found: ObservedMachine,

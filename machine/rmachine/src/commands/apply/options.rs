@@ -155,7 +155,8 @@ pub(super) fn config(machine: &Machine) -> Result<Option<String>, Failure> {
     Ok(Some(config.to_json()))
 }
 
-/// Returns the [`SIZES`] of the next start, if the driver has them.
+/// Returns the values of the [`SIZES`] options that the machine will have at its next start, if its driver has these
+/// options.
 pub(super) fn sizes(machine: &Machine) -> Vec<(&'static str, u64)> {
     match machine.driver.resources() {
         Ok((_, next)) => SIZES.into_iter().zip(numbers(next)).collect(),

@@ -26,7 +26,7 @@ const DEPLOYED: &str = "deployed";
 pub(super) struct Stack {
     name: String,
     files: Vec<String>,
-    /// The other flags of `stack deploy`.
+    /// The `--resolve-image` and `--with-registry-auth` flags for `stack deploy`.
     flags: [String; 2],
     specs: Vec<(&'static str, Value)>,
 }
@@ -91,7 +91,8 @@ pub(super) fn read(input: &Input) -> Result<Vec<Stack>, Failure> {
         .collect()
 }
 
-/// Returns all stacks, and the surplus services of the file's stacks.
+/// Returns all of the cluster's stacks. For each stack in the cluster file, also returns the deployed services that the
+/// stack's files do not define.
 pub(super) fn observe(run: &Run<'_>) -> Result<Vec<Object>, Failure> {
     let manager = Manager::of(run.context, run.cluster, &[])?;
     let services = manager.list("/services")?;

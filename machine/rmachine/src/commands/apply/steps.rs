@@ -144,9 +144,9 @@ fn start(run: &Run<'_>, names: &[MachineName]) -> Result<(), Failure> {
     Ok(run.context.cancel().check()?)
 }
 
-/// Removes a local machine whose join was interrupted because `create` was killed. Ctrl-C would have removed it too.
-/// The machine kept booting after the kill, so its kv is already running as the member that a repeated `create` would
-/// replace.
+/// Removes a local machine if `create` was killed while the machine was joining the cluster, just as `create` itself
+/// does on Ctrl-C. Repeating `create` is not enough: it would replace the machine's kv member, but the machine kept
+/// booting after the kill and is already running as that member.
 fn undo_interrupted_entry(run: &Run<'_>, name: &MachineName) -> Result<(), Failure> {
     let Some(record) = cluster::find(run.context, run.cluster)? else { return Ok(()) };
     let was_joining =

@@ -32,8 +32,8 @@ pub(super) fn observe(run: &Run<'_>) -> Result<Vec<Object>, Failure> {
         .collect())
 }
 
-/// Returns the cluster's user records, one for each name. After a restore, the store may hold a second record for a
-/// name, which belongs to a former CA.
+/// Returns the cluster's user records, one for each name. Duplicates are dropped, because after a restore the store may
+/// also hold a user's record from a former CA.
 pub(super) fn current(context: &Context, cluster: &MachineName) -> Result<Vec<Listed>, Failure> {
     let mut listed = users::list(context, cluster)?;
     listed.sort_by_key(|user| (user.name.clone(), has_ended(user)));

@@ -30,7 +30,8 @@ const COMMAND_SECONDS: u32 = 30;
 const MAX_BYTES: usize = 2 << 20;
 const LOG_LINES: usize = 5000;
 
-/// The name of a file, and the command that fills it on each machine.
+/// The files that are collected from each machine, as pairs of a file name and the command whose output goes into that
+/// file.
 const COMMANDS: [(&str, &str); 9] = [
     (
         "system.txt",

@@ -199,12 +199,13 @@ impl Create {
         self.cluster.clone().or_else(swarm).or_else(first)
     }
 
-    /// Returns how many of the first names are to be managers.
+    /// Returns how many of the new machines become managers. The managers are the machines that are named first on the
+    /// command line.
     pub(super) fn manager_count(&self) -> usize {
         self.managers.unwrap_or(self.names.len())
     }
 
-    /// Returns how initial members find each other, if not through rmachine.
+    /// Returns the value of `--discovery`, through which initial members find each other without rmachine.
     pub(crate) fn discovery(&self) -> Option<&str> {
         self.discovery.as_deref()
     }

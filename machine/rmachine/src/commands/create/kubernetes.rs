@@ -66,7 +66,8 @@ pub(super) fn is_wanted(context: &Context, args: &Create) -> Result<bool, Failur
     Ok(args.adds_kubernetes() || installed(context, &name)?.is_some())
 }
 
-/// Returns the size that the user chose, with Kubernetes' defaults for the rest.
+/// Returns a new machine's size. If the machine will run Kubernetes, the memory and CPUs that the user left unset get
+/// defaults that suit Kubernetes.
 pub(super) fn size(
     context: &Context,
     kind: &dyn DriverKind,
@@ -91,7 +92,7 @@ pub(super) fn size(
     Ok(size)
 }
 
-/// Refuses machines that could not become a node, and then fetches the programs.
+/// Checks that the new machines can become Kubernetes nodes, and then fetches the Kubernetes programs.
 pub(super) fn check(
     context: &Context,
     args: &Create,

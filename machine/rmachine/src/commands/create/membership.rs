@@ -33,7 +33,8 @@ pub(super) fn to_join_after_boot(args: &Create, machine: &Machine) -> Option<Mac
     if machine.switch().is_none() { to_join(args, machine) } else { None }
 }
 
-/// Returns the address with which a machine joins after its boot, if `--discovery` admits it.
+/// Returns the address with which a machine joins its cluster after booting. Fails if the token or address list in
+/// `--discovery` does not admit the machine.
 pub(super) fn address(
     context: &Context,
     args: &Create,

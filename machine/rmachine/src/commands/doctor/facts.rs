@@ -35,7 +35,7 @@ pub(super) struct Facts {
     pub(super) is_docker_a_snap: bool,
     pub(super) routes: Vec<Ipv4Net>,
     pub(super) qemu: Answer,
-    /// The emulators of the other architectures that local machines have.
+    /// The result of running QEMU with `--version`, for each non-native architecture that a local machine uses.
     pub(super) foreign_qemus: Vec<(Arch, Answer)>,
     pub(super) kvm: Kvm,
     pub(super) docker: Answer,

@@ -87,7 +87,7 @@ fn refuse_used(engine: &Engine, name: &str) -> Result<(), Failure> {
     Err(Failure::new("it is in use").hint(format!("stop {} on the other engine", users.join(", "))))
 }
 
-/// Formats a further field for `--mount`.
+/// Quotes `text` as a CSV field with a leading comma, ready to be appended to the value of `--mount`.
 fn csv_field(text: &str) -> String {
     format!(",\"{}\"", text.replace('"', "\"\""))
 }

@@ -118,13 +118,13 @@ impl EngineFlags {
 const FLAGS: [&str; 5] =
     ["engine-opt", "engine-env", "engine-label", "engine-insecure-registry", "engine-registry-mirror"];
 
-/// Returns the values of each flag.
+/// Returns each list-valued `--engine-*` flag with its values in `options`.
 pub(crate) fn lists(options: &EngineOptions) -> impl Iterator<Item = (&'static str, &Vec<String>)> {
     let EngineOptions { arbitrary_flags, env, labels, insecure_registry, registry_mirror, .. } = options;
     FLAGS.into_iter().zip([arbitrary_flags, env, labels, insecure_registry, registry_mirror])
 }
 
-/// Returns the flags that remove all these values of one flag.
+/// Returns the `--FLAG-rm=…` arguments that remove these `values` of `flag`.
 pub(crate) fn removals(flag: &str, values: &[String]) -> BTreeSet<String> {
     values.iter().map(|value| format!("--{flag}-rm={}", key(bare(value)))).collect()
 }

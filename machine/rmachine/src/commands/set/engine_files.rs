@@ -149,8 +149,8 @@ impl Plan {
     }
 }
 
-/// Returns the machine's engine `settings` after changing the settings that rmachine generates from `old` to `new`. All
-/// other settings are kept.
+/// Applies the difference between `old` and `new` to the machine's engine `settings`, and returns the result. `old` and
+/// `new` are the settings that rmachine generates before and after the change. All other settings are kept.
 fn changed(settings: Map<String, Value>, old: &Value, new: &Value) -> Value {
     let mut old = old.clone();
     let mut new = new.clone();

@@ -32,7 +32,7 @@ impl ResourceFlags {
         self.change().is_empty()
     }
 
-    /// Tries the change on a copy of the driver.
+    /// Checks that the driver accepts the new resources, by trying the change on a copy of the driver.
     pub(super) fn check(&self, context: &Context, machine: &Machine) -> Result<(), Failure> {
         if self.is_empty() {
             return Ok(());

@@ -125,7 +125,8 @@ impl Coordinator {
     }
 }
 
-/// Repeats a request until it succeeds, and shows each new reason.
+/// Repeats a request until it succeeds or `limit` has passed. Prints the reason for the failure whenever that reason
+/// changes.
 fn repeat(
     job: &Job<'_>,
     limit: Duration,

@@ -32,7 +32,8 @@ fn main() -> ExitCode {
     outcome.map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS)
 }
 
-/// Writes `kubernetes.*` into the release's directory in `tests/released`.
+/// Records a release's sample Kubernetes data, as the files `kubernetes.*` in the release's directory in
+/// `tests/released`.
 fn record(release: &str) -> Option<()> {
     let cluster = Cluster::start(1, 0, kube_tests::settings())?;
     let story = cluster.story();

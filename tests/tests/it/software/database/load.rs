@@ -78,7 +78,8 @@ impl Load {
         })
     }
 
-    /// Fails if a committed row is lost, or if two primaries committed at one time.
+    /// Stops the writers, and returns their report. Fails if a committed row is lost, or if two primaries committed at
+    /// the same time.
     pub fn finish(mut self, site: &dyn Site) -> Result<Report> {
         self.pause()?;
         let commits = self.commits()?;

@@ -22,7 +22,7 @@ pub(super) trait Operator {
     /// Cuts a node off from the other nodes but not from clients, or connects it again.
     fn link(&self, node: &str, up: bool) -> Result<()>;
 
-    /// Shuts a node down and boots it, with another image if it has one.
+    /// Shuts a node down and boots it again. A node that is a machine is also upgraded to another image.
     fn update(&self, node: &str) -> Result<()>;
 
     fn back_up(&self) -> Result<()>;
@@ -96,7 +96,7 @@ impl Operator for OnMachines<'_> {
 
 pub(super) struct InNamespaces<'a> {
     site: &'a Namespaces,
-    /// The directory of etcd's programs, if that is Patroni's store.
+    /// The directory of etcd's programs, if Patroni uses etcd as its store.
     etcd: Option<PathBuf>,
 }
 
@@ -105,7 +105,8 @@ impl<'a> InNamespaces<'a> {
         Self { site, etcd: None }
     }
 
-    /// Starts Debian 13's etcd on each node, with the certificates and the timing of its kvd. The swarm stays on kvd.
+    /// Starts Debian 13's etcd on each node, with the same certificates and timing settings as that node's kvd. The
+    /// swarm keeps using kvd.
     pub(super) fn with_etcd(site: &'a Namespaces) -> Result<Self> {
         let programs = debian_root("etcd", &["etcd-server"])?.join("usr/bin");
         let unit = format!(

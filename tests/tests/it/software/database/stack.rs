@@ -102,7 +102,7 @@ pub(super) fn query(site: &dyn Site, sql: &str) -> Result<String> {
     Ok(output.trim_end().to_owned())
 }
 
-/// `client.py` on the workstation.
+/// Builds the command that runs `client.py` on the workstation.
 pub(super) fn client(site: &dyn Site) -> Result<Command> {
     let mut command = site.client("chroot");
     command

@@ -48,7 +48,7 @@ impl Load {
         Ok(Self { script, output })
     }
 
-    /// Waits for the requests that are under way.
+    /// Stops the load, waits for the requests that are under way, and returns the report.
     pub fn finish(mut self) -> Result<Report> {
         ensure!(self.script.wait()?.success(), "the load's script failed");
         let counts: Value = serde_json::from_reader(self.output)?;

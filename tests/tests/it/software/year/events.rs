@@ -117,7 +117,7 @@ fn until_certificates_last_90_days(site: &Machines) -> Result<()> {
     })
 }
 
-/// Runs a command, and prints what the operator reads meanwhile.
+/// Runs an `rmachine` command, and prints its command line and standard error, as the operator would see them.
 fn rmachine(site: &Machines, words: &[&str]) -> Result<()> {
     let outcome = site.cluster.here.try_rmachine(words)?;
     let line = format!("rmachine {}", words.join(" "));

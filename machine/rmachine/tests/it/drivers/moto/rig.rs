@@ -158,7 +158,8 @@ impl Cloud {
         self.ec2("DescribeImages&Filter.1.Name=architecture&Filter.1.Value.1=x86_64", "imageId").remove(0)
     }
 
-    /// Returns the sorted sources from which the security groups that match a filter admit a port.
+    /// Returns the sorted address ranges that may connect to `port`, according to the security groups that match the
+    /// filter.
     pub(super) fn sources(&self, filter: &str, value: &str, port: u16) -> Vec<String> {
         let groups =
             self.request(&format!("DescribeSecurityGroups&Filter.1.Name={filter}&Filter.1.Value.1={value}"));

@@ -35,7 +35,8 @@ fn check_engine() {
     }
 }
 
-/// Checks the routers that match a method and the segments of a path.
+/// Checks that the table lists the routes of each router that is written as a `match` on the method and the path
+/// segments.
 fn check_arms() {
     for (api, base, file) in [
         (Api::Docker, "", "fleetd/swarm/swarm-control/src/api/mod.rs"),
