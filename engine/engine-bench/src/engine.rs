@@ -42,7 +42,8 @@ impl Engine {
         Self::spawn(program, dir, script, subnet.as_ref())
     }
 
-    /// Starts `usr/bin/podman` from an unpacked tree, whose programs, libraries and settings overlay the host's.
+    /// Starts Podman. `program` must be the `usr/bin/podman` of an unpacked directory tree. That tree's programs,
+    /// libraries and settings are overlaid on the host's `/usr` and `/etc`.
     pub(crate) fn start_podman(program: &Path, dir: &Path) -> Result<Self> {
         let tree = program.ancestors().nth(3).context("Podman is not in the usr/bin of an unpacked tree")?;
         fs::create_dir_all(dir)?;

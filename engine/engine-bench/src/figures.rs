@@ -56,7 +56,8 @@ impl Series {
         self.values.push(value);
     }
 
-    /// Returns the quantile `part` of the samples, or `None` if there are no samples.
+    /// Returns a quantile of the samples, or `None` if there are no samples. `part` is a fraction, such as 0.5 for the
+    /// median.
     fn quantile(&self, part: f64) -> Option<f64> {
         let mut sorted = self.values.clone();
         sorted.sort_by(f64::total_cmp);

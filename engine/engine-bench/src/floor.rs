@@ -2,7 +2,8 @@
 //!
 //! A start without an engine creates cgroups, a network namespace with an interface on a bridge, and an overlay. It
 //! then clones a process, mounts the standard file systems, executes `true` and waits. It does not store or sync a
-//! record, write `/etc/hosts`, mask paths or load a seccomp filter, so that work counts as the engines' overhead.
+//! record, write `/etc/hosts`, mask paths or load a seccomp filter. These omitted steps therefore count as the engines'
+//! overhead.
 
 use std::convert::Infallible;
 use std::fs::{self, File};
@@ -54,8 +55,8 @@ pub(crate) fn write_unsynced(path: &Path, bytes: usize) -> Result<f64> {
     Ok(took)
 }
 
-/// The resources that are shared by all containers started without an engine. An engine's containers share the same
-/// resources.
+/// The resources that are set up once for all containers that the benchmark starts without an engine. An engine also
+/// shares resources of these kinds among its containers.
 pub(crate) struct BareHost {
     dir: PathBuf,
     network: Network,

@@ -20,7 +20,7 @@ const LINE: usize = 100;
 
 const APPLETS: [&str; 6] = ["sh", "true", "sleep", "echo", "cat", "yes"];
 
-/// A root file system of the static busybox, as a tar.
+/// Returns a tar of a root file system that contains the statically linked busybox.
 pub(crate) fn busybox() -> Result<Vec<u8>> {
     let program = find("busybox").context("no busybox in PATH; install busybox-static")?;
     let program = std::fs::read(program)?;

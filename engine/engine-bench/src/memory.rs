@@ -1,7 +1,8 @@
 //! Measures the memory of an engine's own processes.
 //!
-//! The daemon, its helpers and the shims are recognised by sharing the daemon's mount namespace, whereas each container
-//! has its own. Shared pages are counted proportionally (PSS), so that the sum is accurate.
+//! A process is counted if it is in the daemon's mount namespace. This includes the daemon's helpers and the shims, but
+//! excludes containers, which have their own namespaces. Shared pages are counted proportionally (PSS), so that the sum
+//! is accurate.
 
 use std::fs;
 

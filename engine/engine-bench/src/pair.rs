@@ -92,7 +92,7 @@ impl Pair {
     }
 }
 
-/// How long `work` takes, in milliseconds.
+/// Runs `work`, and returns its duration in milliseconds together with its result.
 pub(crate) fn timed<T>(work: impl FnOnce() -> Result<T>) -> Result<(f64, T)> {
     let began = Instant::now();
     let done = work()?;

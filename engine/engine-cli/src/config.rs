@@ -401,7 +401,8 @@ fn restart(policy: &str) -> Result<Value, CliError> {
     Ok(json!({ "Name": if name.is_empty() { "no" } else { name }, "MaximumRetryCount": tries }))
 }
 
-/// Collects the container's variables. A bare `KEY` takes its value from this process, and is omitted if it is unset.
+/// Collects the container's environment variables. A bare `KEY` takes its value from this process's environment, and is
+/// omitted if that environment has no such variable.
 pub(crate) fn environment(options: &Options<'_>) -> Result<Vec<String>, CliError> {
     let mut all = Vec::new();
     for path in options.many("env-file") {

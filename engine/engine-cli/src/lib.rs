@@ -2,7 +2,7 @@
 //!
 //! The client talks to one engine over its Unix socket (`DOCKER_HOST=unix://…` or /var/run/docker.sock) and prints what
 //! the stock client prints. It covers what units and administrators need on a host, and supports neither contexts nor
-//! TLS. The engine's tests compare its output with the stock client's, line by line.
+//! TLS. The engine's tests compare the output of the two clients line by line.
 
 mod auth;
 mod build;

@@ -10,7 +10,8 @@ use crate::http::CliError;
 /// The host bindings that `-p` requests for each container port.
 pub(crate) type Bindings = BTreeMap<String, Vec<Value>>;
 
-/// Adds `[ip:][public[-last]:]private[-last][/protocol]`.
+/// Parses a `-p` value of the form `[ip:][public[-last]:]private[-last][/protocol]`, and adds its port bindings to
+/// `into`.
 pub(crate) fn publish(spec: &str, into: &mut Bindings) -> Result<(), CliError> {
     let usage = |words: String| CliError::Usage(words);
     let (address, protocol) = spec.split_once('/').unwrap_or((spec, "tcp"));

@@ -25,7 +25,8 @@ pub(crate) enum Takes {
 
 /// The definition of one subcommand.
 pub(crate) struct Subcommand {
-    /// The name, including the group if there is no short form, as in `network create`.
+    /// The subcommand's name. If the subcommand has no top-level form, the name includes its group, as in `network
+    /// create`.
     pub(crate) name: &'static str,
     pub(crate) about: &'static str,
     /// The part of the usage line that follows the flags.

@@ -47,7 +47,7 @@ impl Filters {
         })
     }
 
-    /// Whether `labels` satisfies every `key` and `key=value` entry of the filter.
+    /// Whether `labels` satisfies every entry of the filter named `key`. An entry has the form `NAME` or `NAME=VALUE`.
     pub fn labels(&self, key: &str, labels: &BTreeMap<String, String>) -> bool {
         self.values(key).all(|wanted| has_label(labels, wanted))
     }

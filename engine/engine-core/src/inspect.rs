@@ -1,4 +1,4 @@
-//! The parts of `docker inspect` that follow from the record alone.
+//! Builds the parts of the `docker inspect` output that depend only on the container's record.
 
 use std::collections::BTreeMap;
 

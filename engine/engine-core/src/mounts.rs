@@ -11,7 +11,7 @@ use crate::names;
 use crate::record::Mounted;
 use crate::system::System;
 
-/// A planned mount, with the requested labels and options of the volume that it may need.
+/// A planned mount. For a volume mount, this includes the labels and options that were requested for the volume.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Planned {
     pub mount: Mounted,
@@ -19,7 +19,8 @@ pub struct Planned {
     pub options: Option<std::collections::BTreeMap<String, String>>,
 }
 
-/// Plans mounts in Docker's order of precedence. A later mount must not have the target of an earlier mount.
+/// Plans a container's mounts in Docker's order of precedence. The mounts in `host` must have distinct targets, and
+/// replace `inherited` mounts at the same target. A `declared` volume is added only if no other mount has its target.
 pub fn plan<'a>(
     host: &HostConfig,
     declared: impl Iterator<Item = &'a String>,

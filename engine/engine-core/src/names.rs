@@ -1,6 +1,6 @@
 //! Ids and names of containers and volumes.
 
-/// The twelve digits of an id that lists show.
+/// Returns the short form of an ID that is shown in lists: its first twelve digits.
 pub fn short(id: &str) -> &str {
     id.get(..12).unwrap_or(id)
 }

@@ -61,7 +61,8 @@ impl Record {
             && (self.state.finished_at != 0 || !self.state.error.is_empty())
     }
 
-    /// Copies the fields that network setup has changed from a working copy of the record.
+    /// Copies the results of network setup into this record. `from` is the working copy of the record that the setup
+    /// changed.
     pub fn set_network(&mut self, from: &Record) {
         self.networks.clone_from(&from.networks);
         self.ports.clone_from(&from.ports);

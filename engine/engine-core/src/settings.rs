@@ -33,7 +33,7 @@ pub const MASKED_PATHS: [&str; 12] = [
 pub const READONLY_PATHS: [&str; 5] =
     ["/proc/bus", "/proc/fs", "/proc/irq", "/proc/sys", "/proc/sysrq-trigger"];
 
-/// Fills in the settings that the user left unset from the image.
+/// Uses the image's value for each setting that the user left unset.
 pub fn merge_image(user: &mut RunConfig, image: &RunConfig) {
     if user.user.is_empty() {
         user.user.clone_from(&image.user);

@@ -16,7 +16,7 @@ pub trait System {
     fn has_blkio_weight(&self) -> bool;
     /// Whether there is a file or directory at a path of the host.
     fn exists(&self, path: &Path) -> bool;
-    /// The name that containers in the host's network get.
+    /// Returns the machine's host name, which is also given to containers in the host's network.
     fn hostname(&self) -> String;
 }
 

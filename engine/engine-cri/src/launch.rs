@@ -90,7 +90,7 @@ pub(crate) fn create(cri: &Cri, sandbox: &Sandbox, mut config: ContainerConfig) 
     }
 }
 
-/// Removes what [`create`] has made. Blocking.
+/// Removes a container's image mounts, writable layer and record, undoing [`create`]. Blocking.
 pub(crate) fn delete(cri: &Cri, id: &str) -> Result<()> {
     cri.daemon.unmount_images(id);
     cri.daemon.image_store().remove_writable(id);
@@ -175,7 +175,8 @@ fn config_path(cri: &Cri, container: &Container) -> PathBuf {
     cri.run_directory(&container.sandbox_id).join(&container.id)
 }
 
-/// Builds the spec without its cgroup, and the cgroup's limits. Creates missing mount sources.
+/// Returns the container's spec, which has no cgroup yet, together with the resource limits for that cgroup. Also
+/// creates missing mount sources.
 fn describe(
     cri: &Cri,
     sandbox: &Sandbox,

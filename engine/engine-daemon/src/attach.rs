@@ -9,7 +9,8 @@ use tokio::sync::oneshot;
 use super::BoxFuture;
 use super::container::Container;
 
-/// The clients that wait for the container to start. They are attached before the program's first instruction.
+/// The clients that wait for the container to start. They are attached before the container's program begins to
+/// execute.
 #[derive(Default)]
 pub(crate) struct Attachers {
     waiting: Mutex<Vec<(Streams, oneshot::Sender<SessionStream>)>>,

@@ -425,7 +425,8 @@ fn restrict_network_files(mounts: &mut Vec<Mount>) {
     }
 }
 
-/// Adds the host name to the hosts file, so that it resolves even in a step without its own address.
+/// Adds a build step's host name to its hosts file, so that the name resolves even if the step has no IP address of its
+/// own.
 fn add_own_name(hosts: &Path, name: &str) -> std::io::Result<()> {
     // A step in another container's network has that one's file.
     let Ok(text) = std::fs::read_to_string(hosts) else { return Ok(()) };

@@ -14,7 +14,8 @@ use rustix::fs::{AtFlags, Mode, OFlags};
 use super::{Daemon, staging};
 
 impl Daemon {
-    /// Copies the image's files into a volume's directory if that is empty. Returns whether anything was copied.
+    /// Copies the image's files into a volume's directory, provided that the directory is empty. Returns whether
+    /// anything was copied.
     pub(crate) fn copy_up(&self, id: &str, mount: &Mounted, directory: &Path) -> Result<bool> {
         let wrong = |error: std::io::Error| {
             // As from an NFS server that maps root to nobody.

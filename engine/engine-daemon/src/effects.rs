@@ -134,7 +134,8 @@ impl Daemon {
         }
     }
 
-    /// Emits the out-of-memory events that have not been reported yet.
+    /// Emits one `oom` event if `all`, the run's total count of out-of-memory events, exceeds the count that was
+    /// already reported.
     fn emit_oom(&self, container: &Container, all: u64) {
         if container.shortages.fetch_max(all, Ordering::Relaxed) < all {
             self.emit_container(container, "oom");

@@ -25,7 +25,7 @@ impl Daemon {
         Ok(())
     }
 
-    /// Updates the rules of a container that runs, after its links changed.
+    /// Updates the firewall rules of a running container after its links have changed.
     pub(crate) fn refresh_link_rules(&self, container: &Container) -> Result<()> {
         let mut slot = container.network.lock().expect("no code panics holding it");
         let record = container.record().clone();

@@ -38,7 +38,7 @@ impl Daemon {
         Ok(())
     }
 
-    /// Returns a container's link targets, each with its name in the link.
+    /// Returns the containers that a container links to, each with the link's alias.
     pub fn linked(&self, record: &Record) -> Vec<(Arc<Container>, String)> {
         targets(&record.host)
             .filter_map(|(name, alias)| Some((self.containers.find(name).ok()?, alias.to_owned())))
@@ -64,7 +64,8 @@ impl Daemon {
         })
     }
 
-    /// Removes a link like [`Daemon::unlink`]. The caller must ensure that no other request changes the parent.
+    /// Removes a link like [`Daemon::unlink`]. The caller must ensure that no other request changes the parent
+    /// container, which owns the link.
     pub fn remove_link(&self, name: &str) -> Result<()> {
         let (parent, alias) = self.parent_and_alias(name)?;
         self.cut_link(&parent, alias)

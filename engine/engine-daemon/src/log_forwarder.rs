@@ -171,7 +171,8 @@ impl LogFile {
         Ok(Self { lines, inode: file.metadata()?.ino() })
     }
 
-    /// Opens the next log file after a rotation, or else the oldest remaining file.
+    /// Opens the log file that follows this file after a rotation. If this file has been deleted, opens the oldest
+    /// remaining file. Returns `None` if there is no newer file.
     fn successor(&self, job: &Job) -> io::Result<Option<Self>> {
         let mut newer = None;
         // Rotation moves files in this direction too, so none is skipped while it happens.
@@ -238,7 +239,8 @@ fn connect(address: &Address) -> io::Result<File> {
     Ok(File::from(socket))
 }
 
-/// Connects to any address of a server. Resolves the name each time, because the server may return at another address.
+/// Connects to any address of a server. The server's name is resolved on each call, because its address may change
+/// after an outage.
 fn connect_any(
     host: &str,
     port: u16,

@@ -66,7 +66,7 @@ pub struct NetRecord {
 pub enum Role {
     #[default]
     Local,
-    /// The gateway bridge, if the engine created it.
+    /// The gateway bridge, `docker_gwbridge`. It has this role only if the engine, rather than a user, created it.
     Gateway,
     /// A swarm-scoped network, which the swarm's agent adds and removes.
     Swarm,

@@ -79,7 +79,8 @@ impl Daemon {
         &self.runtime
     }
 
-    /// The directory with a file for each sandbox and container of a pod. It is absent until the first pod.
+    /// Returns the directory that holds a record file for each pod sandbox and pod container. The directory does not
+    /// exist until the first pod is created.
     pub fn pod_records(&self) -> PathBuf {
         self.config.data_root.join(RECORDS)
     }

@@ -42,7 +42,8 @@ impl Daemon {
         spec::build(record, self.process(record, |context| context.main(record))?, resolved, &LocalSystem)
     }
 
-    /// Describes a process of this container.
+    /// Builds the spec of a container's process by calling `describe` with the engine's settings, the container's links
+    /// and the seccomp filter compiler.
     pub(super) fn process(
         &self,
         record: &Record,

@@ -70,7 +70,8 @@ impl Sandbox {
 }
 
 impl Daemon {
-    /// Makes the network of a container that is about to start, and returns it with the files to mount.
+    /// Sets up the network of a container that is about to start. Returns the network namespace and the mounts for the
+    /// container's network files.
     pub(crate) async fn build_sandbox(
         self: &Arc<Self>,
         container: &Arc<Container>,

@@ -35,7 +35,7 @@ pub enum Ending {
 
 impl Daemon {
     /// Stops the swarm's daemons and the containers that must not keep running. The caller must keep serving the API
-    /// meanwhile, because both the agent and the units that stop their own containers need it.
+    /// meanwhile, because the swarm agent still needs the API, and so does any unit that stops its own containers.
     ///
     /// `is_machine_stopping` is awaited only if containers are running. `extend_timeout` is called with the longest
     /// time that stopping may take.

@@ -48,8 +48,8 @@ impl Daemon {
         });
     }
 
-    /// Sets up and starts a container. The caller holds the lifecycle lock, so one copy of the record serves the whole
-    /// start.
+    /// Sets up and starts a container. The caller holds the lifecycle lock, so the record can be copied once and that
+    /// copy used for all steps.
     async fn launch(self: &Arc<Self>, container: &Arc<Container>) -> Result<()> {
         let record = container.record().clone();
         let outcome = self.set_up_and_run(container, record).await;

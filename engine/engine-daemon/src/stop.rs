@@ -102,7 +102,8 @@ impl Daemon {
 }
 
 impl Container {
-    /// Waits for the state that must follow a SIGKILL.
+    /// Waits, after a SIGKILL, until the container's state satisfies `ended`. Fails if that takes longer than
+    /// `KILL_TIMEOUT`.
     pub(super) async fn wait_killed(&self, ended: impl Fn(&State) -> bool) -> Result<()> {
         if self.wait_at_most(KILL_TIMEOUT, ended).await {
             return Ok(());

@@ -1,7 +1,7 @@
-//! Removes the leftovers of interrupted work at startup: shims and namespaces without a container, build steps and
-//! writable layers.
+//! Removes the leftovers of interrupted work when the engine starts. These are unfinished build steps, and any shims,
+//! namespaces and writable layers that belong to no container.
 //!
-//! Only objects with one of the engine's IDs, or in one of its directories, are touched.
+//! An object is touched only if it has one of the engine's IDs or is in one of the engine's directories.
 
 use std::collections::BTreeSet;
 use std::path::Path;

@@ -17,7 +17,7 @@ use super::container::Container;
 /// The interval between attempts to reach the file server of a container that should be running.
 const RETRY_INTERVAL: Duration = Duration::from_secs(3);
 
-/// A guard that keeps filesystems mounted. Dropping it blocks.
+/// A guard that keeps volume filesystems mounted. Dropping the guard is a blocking operation.
 pub(super) struct Held<'a> {
     daemon: &'a Daemon,
     user: String,

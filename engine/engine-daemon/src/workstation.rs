@@ -127,7 +127,8 @@ impl Daemon {
         (status, Box::pin(work))
     }
 
-    /// Passes a companion's answer to the start that made the claim, if it is still waiting.
+    /// Delivers a companion's answer to a port claim. The answer is ignored if the starting container that made the
+    /// claim is no longer waiting.
     pub fn answer_claim(&self, answer: Answer) {
         // Under the status's lock, since answers share a temporary file.
         self.workstation.status.send_if_modified(|status| {

@@ -89,7 +89,7 @@ fn lock(path: &Path, root: &Path) -> anyhow::Result<File> {
     }
 }
 
-/// Whether a process is alive. A killed process stays listed until its parent reaps it.
+/// Whether a process is alive. A zombie counts as dead, although it stays in `/proc` until its parent reaps it.
 fn is_alive(pid: u32) -> bool {
     let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
     stat.rsplit_once(") ").is_some_and(|(_, rest)| !rest.starts_with(['Z', 'X']))

@@ -15,7 +15,7 @@ use serde::de::DeserializeOwned;
 pub enum Survive {
     /// The write survives a power cut, because both the file and its directory entry are synced.
     PowerCut,
-    /// A crash of the engine: the new file replaces the old file atomically.
+    /// The write survives a crash of the engine, because the new file replaces the old file atomically.
     Crash,
 }
 

@@ -61,7 +61,8 @@ fn parse_slowly(line: &[u8], entry: &mut Entry) -> bool {
     true
 }
 
-/// Escapes text as in a URL query, because a space ends the details and a comma ends a pair.
+/// Escapes the key or value of a log attribute as in a URL query. Without escaping, a space would end the list of
+/// attributes, and a comma would end the `k=v` pair.
 fn query_escape(text: &str) -> String {
     let escape = |byte: u8| match byte {
         b' ' => "+".to_owned(),
@@ -167,7 +168,7 @@ fn last_lines(file: &mut File, wanted: usize) -> io::Result<Result<u64, usize>> 
     if lines == wanted { Ok(Ok(0)) } else { Ok(Err(lines)) }
 }
 
-/// An open log file that remembers an unfinished line.
+/// Reads a log file line by line. An incomplete last line is buffered until the rest of it has been written.
 pub struct Follower {
     reader: BufReader<File>,
     /// The buffer for a line that was not completely within the reader's buffer.
@@ -210,7 +211,8 @@ impl Follower {
         }
     }
 
-    /// Opens the next log file after a rotation, or else the oldest remaining file.
+    /// Opens the log file that follows this file after a rotation. If this file has been deleted, opens the oldest
+    /// remaining file.
     pub fn successor(&self, path: &Path) -> io::Result<Follower> {
         let inode = |follower: &Self| follower.reader.get_ref().metadata().map(|file| file.ino());
         let own = inode(self)?;

@@ -212,7 +212,8 @@ impl Volumes {
         Ok((wanted, true))
     }
 
-    /// Restores the reference of a container that was read from disk.
+    /// Records that a container refers to the volume `name`. This restores the reference when the container is loaded
+    /// from disk.
     pub fn add_reference(&self, name: &str, container: &str) {
         self.table().references.insert((name.to_owned(), container.to_owned()));
     }

@@ -32,7 +32,7 @@ pub async fn connect(transport: impl Transport) -> Result<(Channel, impl Future<
 }
 
 impl Channel {
-    /// Begins a call. Dropping both halves cancels it.
+    /// Begins a gRPC call. Dropping both the returned sender and the receiver cancels the call.
     pub async fn open(
         &self,
         method: &str,

@@ -17,7 +17,7 @@ const PREFIX: usize = 5;
 /// The largest message, as in BuildKit.
 const MAX_MESSAGE: usize = 16 << 20;
 
-/// A piece of a byte stream, or a secret.
+/// A protobuf message with a single bytes field, which carries either a chunk of a byte stream or a secret.
 #[derive(Clone, PartialEq, Message)]
 pub struct Data {
     #[prost(bytes = "bytes", tag = "1")]

@@ -114,7 +114,8 @@ pub fn now_rfc3339() -> String {
     timestamp::rfc3339(crate::clock::now())
 }
 
-/// Counts the CPUs or memory nodes up to the highest one that is online.
+/// Returns the highest ID among the online CPUs or memory nodes, plus one. `kind` selects the directory in
+/// `/sys/devices/system`.
 fn count_online(kind: &str) -> Option<usize> {
     let online = std::fs::read_to_string(format!("/sys/devices/system/{kind}/online")).ok()?;
     Some(online.trim().rsplit([',', '-']).next()?.parse::<usize>().ok()? + 1)

@@ -1,7 +1,7 @@
 //! The body of a request, sized or chunked, as an [`AsyncRead`].
 //!
-//! The body owns the reading end of the connection; when it is dropped, the reading end goes back to the
-//! connection, which serves the next request only if the body had been read to its end.
+//! The body owns the reading end of the connection, and gives it back on drop. The connection serves another request
+//! only if the body was read completely.
 
 use std::io;
 use std::pin::Pin;
@@ -19,7 +19,7 @@ const MAX_LINE: usize = 4096;
 /// The minimum size of a read that bypasses the buffer, which avoids an extra copy of large bodies.
 const DIRECT: usize = 16 * 1024;
 
-/// The reading end of a connection with the bytes already taken from it.
+/// The reading end of a connection, with a buffer of the bytes that have been read but not yet consumed.
 pub(crate) struct Source {
     pub(crate) io: BoxRead,
     pub(crate) buf: BytesMut,

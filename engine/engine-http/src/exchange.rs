@@ -1,7 +1,7 @@
 //! One request and its reply.
 //!
-//! A handler reads the body (or takes it away), then answers in one of three ways: with bytes of known
-//! length, with a stream of flushed chunks, or by taking the connection over.
+//! A handler reads the body (or takes ownership of it), then answers in one of three ways: with bytes of known length,
+//! with a stream of flushed chunks, or by taking the connection over.
 
 use std::io;
 use std::time::{Duration, SystemTime};

@@ -18,8 +18,8 @@ use tokio::time::{Instant, sleep};
 use crate::BoxWrite;
 
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
-/// The idle time before a TCP keepalive is sent. By then, a Linux client that has closed the connection has also
-/// forgotten it, so it answers the keepalive with a reset.
+/// The idle time before a TCP keepalive is sent. If a Linux client has closed the connection, its kernel has discarded
+/// the connection's state by this time, and so answers the keepalive with a reset.
 const KEEPALIVE: Duration = Duration::from_secs(60);
 
 /// Waits until the client disconnects. This works only if the writer wraps a [`Probed`] socket.

@@ -18,7 +18,7 @@ pub struct Head {
     pub http11: bool,
 }
 
-/// How the body of a request ends.
+/// How the end of a request's body is determined: by a declared length or by chunked encoding.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Framing {
     Sized(u64),

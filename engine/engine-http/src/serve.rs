@@ -166,7 +166,8 @@ mod tests {
     use super::*;
     use tokio::io::AsyncReadExt;
 
-    /// Echoes bodies, streams on /stream, and hands the connection out on /raw.
+    /// A test handler that echoes request bodies. It streams its reply for `/stream`, and hijacks the connection for
+    /// `/raw`.
     struct Echo;
 
     impl Handler for Echo {

@@ -1,6 +1,7 @@
 //! An image's configuration: the JSON whose digest is the image's ID, as Docker 20.10 writes it.
 //!
-//! Unknown fields survive only in the stored bytes; these types are for reading and for making new images.
+//! The types here are used to read configurations and to create new images. They drop unknown fields, which are
+//! preserved only in an image's stored JSON.
 
 use engine_types::run_config::null_default;
 pub use engine_types::run_config::{Empty, Healthcheck, RunConfig};
@@ -18,7 +19,8 @@ pub struct ImageConfig {
     pub author: String,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub config: Option<RunConfig>,
-    /// The container a commit or build step came from (64 hex), empty otherwise.
+    /// The ID (64 hex digits) of the container from which a commit or build step created the image. Empty for other
+    /// images.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub container: String,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -100,7 +102,7 @@ pub fn now_rfc3339() -> String {
         .unwrap_or_else(|_| zero_time())
 }
 
-/// Seconds since the epoch of a stored time; 0 when it cannot be read or is the zero time.
+/// Converts an RFC 3339 timestamp to seconds since 1970. Returns 0 if the text cannot be parsed.
 pub fn unix_seconds(text: &str) -> i64 {
     time::OffsetDateTime::parse(text, &time::format_description::well_known::Rfc3339)
         .map_or(0, |time| time.unix_timestamp())

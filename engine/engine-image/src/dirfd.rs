@@ -11,7 +11,8 @@ use rustix::io::Errno;
 
 pub use crate::remove::{remove_all, remove_tree};
 
-/// How many times a lookup is retried when the kernel reports that its path walk was disturbed.
+/// How many times `openat2` is attempted while it fails with `EAGAIN`. After that, the path is resolved one component
+/// at a time.
 const TRIES: usize = 64;
 /// The maximum number of symbolic links followed in one path, as in the kernel.
 const LINKS: usize = 40;
@@ -183,7 +184,8 @@ pub fn entries(directory: BorrowedFd<'_>) -> io::Result<Vec<std::ffi::OsString>>
     Ok(names)
 }
 
-/// The extended attributes that a copy of an open file keeps, sorted: capabilities, ACLs and `user.*`.
+/// Reads the extended attributes that are preserved when a file is copied: capabilities, ACLs and `user.*`. The result
+/// is sorted.
 pub fn attributes(file: BorrowedFd<'_>) -> io::Result<Vec<(Vec<u8>, Vec<u8>)>> {
     fn read(call: impl Fn(&mut [u8]) -> rustix::io::Result<usize>) -> rustix::io::Result<Vec<u8>> {
         // The second size is the kernel's limit.

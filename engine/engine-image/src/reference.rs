@@ -40,7 +40,7 @@ pub enum ReferenceError {
 }
 
 impl Reference {
-    /// Reads what a user typed. No tag is added; see [`Reference::with_default_tag`].
+    /// Parses an image reference as a user writes it. No default tag is added; see [`Reference::with_default_tag`].
     pub fn parse(text: &str) -> Result<Self, ReferenceError> {
         if is_identifier(text) {
             return Err(ReferenceError::Identifier(text.to_owned()));

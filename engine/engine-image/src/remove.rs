@@ -19,7 +19,7 @@ struct Level {
     remaining: Vec<OsString>,
 }
 
-/// Deletes a path and everything below it, never following a link. It is no error if it does not exist.
+/// Deletes a path and everything below it, never following a link. A missing path is not an error.
 pub fn remove_tree(path: impl AsRef<Path>) -> io::Result<()> {
     remove_all(rustix::fs::CWD, path.as_ref().as_os_str())
 }

@@ -1,15 +1,18 @@
 //! The protocol between the swarm agent and its machine's engine, for operations that the Docker API lacks.
 //!
-//! | call on the engine's socket | body | response |
+//! | call on the engine's socket | body | response or effect |
 //! | --- | --- | --- |
 //! | `PUT /_node/networks` | [`Networks`] | [`NetworkErrors`] |
-//! | `PUT /_node/keys` | [`encryption::PublicKeys`], after each change of either | this node's public key, or `null` |
-//! | `DELETE /_node/networks` | | the machine has left its swarm |
-//! | `POST /_node/drain` | | this machine's tasks leave its load balancers, until the next `PUT` of networks |
-//! | `POST /_node/close` | | the routing mesh refuses new connections here, likewise |
+//! | `PUT /_node/keys` | [`encryption::PublicKeys`] | this node's public key, or `null` |
+//! | `DELETE /_node/networks` | | removes all swarm networks after the machine has left its swarm |
+//! | `POST /_node/drain` | | removes this machine's tasks from its load balancers |
+//! | `POST /_node/close` | | makes the routing mesh refuse new connections on this machine |
 //! | `GET /_node/attachments` | | a line of [`Attachments`] now and after each change |
-//! | `PUT /_node/containers/{id}/files` | a list of [`File`] | they are mounted at the next start |
+//! | `PUT /_node/containers/{id}/files` | a list of [`File`] | mounts the files at the container's next start |
 //! | `GET /_node/ports` | | a list of [`IngressPort`] |
+//!
+//! The agent sends the keys whenever they change. While any network is encrypted, it also sends the keys after each
+//! change of the networks. The effects of `drain` and `close` last until the next `PUT /_node/networks`.
 //!
 //! Each message carries the complete state, so either side may restart at any time.
 
@@ -105,7 +108,7 @@ pub struct Endpoint {
 pub enum Owner {
     /// A task, by its ID.
     Task(String),
-    /// A plain container, by its key in [`Attachments`].
+    /// A standalone container, identified by its key in [`Attachments`].
     Attachment(String),
     /// A machine's load balancer.
     Balancer,
@@ -147,7 +150,7 @@ pub struct IngressPort {
 /// The address requests of standalone containers, both granted and pending. A key is never reused.
 pub type Attachments = BTreeMap<String, Attachment>;
 
-/// A plain container's request for an address in an attachable overlay.
+/// A standalone container's request for an address in an attachable overlay.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Attachment {

@@ -14,7 +14,8 @@ use crate::{BuilderConfig, GenericResource, Settings, generic_resources, values}
 pub enum Host {
     Unix(PathBuf),
     Tcp(String),
-    /// Sockets that the service manager has opened: all of them, or the one with this number.
+    /// Sockets that the service manager has opened for the engine. `None` selects all of them, and `Some` selects one
+    /// socket by its number.
     Passed(Option<i32>),
 }
 
@@ -109,7 +110,8 @@ pub struct Config {
     pub shm_size: u64,
     pub ulimits: Vec<Ulimit>,
     pub no_new_privileges: bool,
-    /// Whether containers run without a system call filter unless they request the built-in profile.
+    /// Whether `--seccomp-profile` is `unconfined`. Containers then run without a system call filter, unless they
+    /// request a profile themselves.
     pub seccomp_unconfined: bool,
     /// The path of the default seccomp profile.
     pub seccomp_profile: Option<PathBuf>,

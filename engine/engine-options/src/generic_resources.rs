@@ -1,6 +1,6 @@
 //! `--node-generic-resource`: the resources other than CPUs and memory that this machine offers to swarm tasks.
 
-/// One `KIND=VALUE`.
+/// A resource that this machine offers to swarm tasks, written as `KIND=VALUE`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum GenericResource {
     /// A number of interchangeable items.

@@ -69,7 +69,8 @@ impl Arguments {
         self.all(&self.meta)
     }
 
-    /// Returns the stage's arguments that `set` does not already define, as sorted `NAME=value` pairs.
+    /// Returns the stage's arguments as sorted `NAME=value` pairs. An argument is omitted if the list `set` already has
+    /// a variable of the same name.
     pub(crate) fn environment(&self, set: &[String]) -> Vec<String> {
         let is_set = |name: &str| set.iter().any(|pair| pair.split('=').next() == Some(name));
         let mut environment = self.all(&self.stage);

@@ -13,7 +13,7 @@ use crate::{Rules, golang, ports, signals};
 
 /// Applies an instruction, and returns its line in the image's history. That line is part of the classic cache's key.
 ///
-/// `has_cmd` records that the stage has its own `CMD`, which an `ENTRYPOINT` then keeps.
+/// `has_cmd` records that the stage has its own `CMD`, in which case a later `ENTRYPOINT` does not reset the command.
 pub(crate) fn apply(
     config: &mut RunConfig,
     has_cmd: &mut bool,

@@ -6,7 +6,7 @@ use engine_image::{Reference, RunConfig, Sink, Writable};
 
 pub type BoxFuture<'a, T> = futures_util::future::BoxFuture<'a, T>;
 
-/// Which of its two streams a step printed to.
+/// The stream that a build step printed to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum StepStream {
     Stdout,

@@ -29,7 +29,7 @@ impl PartialEq for Pattern {
 impl Eq for Pattern {}
 
 impl Ignore {
-    /// Reads the file, in whatever encoding an editor saved it.
+    /// Decodes and parses the bytes of an ignore file, which need not be in UTF-8.
     pub fn read(bytes: &[u8]) -> Result<Self, String> {
         Self::parse(
             &crate::text::decode(bytes)

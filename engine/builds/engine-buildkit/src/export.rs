@@ -46,7 +46,7 @@ impl Stored {
 }
 
 impl Exports {
-    /// Checks everything that can be checked before the build.
+    /// Validates the requested outputs and cache exports, as far as that is possible before the build runs.
     pub(crate) fn new(exporters: Vec<Typed>, cache_exports: &[Typed]) -> Result<Exports, String> {
         for exporter in &exporters {
             match exporter.kind.as_str() {

@@ -63,7 +63,8 @@ impl Invocation {
         Ok(request)
     }
 
-    /// Maps each directory that another session serves to the ID of that session.
+    /// Returns the directories that are served by a session other than the build's own, each with the ID of the serving
+    /// session.
     pub(crate) fn shared_sessions(&self) -> BTreeMap<String, String> {
         self.with_prefix("local-sessionid:").map(|(name, id)| (name.to_owned(), id.to_owned())).collect()
     }

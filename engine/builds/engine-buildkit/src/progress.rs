@@ -89,7 +89,7 @@ impl Reporter {
     }
 }
 
-/// A line of the client's display.
+/// A build step that is shown as one line in the client's progress display.
 pub(crate) struct Step<'a> {
     reporter: &'a Reporter,
     vertex: solve::Vertex,

@@ -22,7 +22,8 @@ pub fn is_context(text: &str) -> bool {
     is_repository(text) || text.starts_with("github.com/")
 }
 
-/// A repository and what to take from it. It is displayed without credentials.
+/// A git URL, which names a repository and the ref and subdirectory to check out. The URL is displayed without
+/// credentials.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Address {
     pub(crate) remote: Remote,

@@ -77,7 +77,7 @@ struct Repository<'a> {
 }
 
 impl Checkout<'_> {
-    /// Fills the empty directory `root`, and returns the time of the commit.
+    /// Checks out one revision of a repository into the empty directory `root`, and returns the time of the commit.
     fn repository(&mut self, remote: &Remote, revision: &Revision, root: &Path) -> io::Result<i64> {
         let git_dir = if self.address.has_git_dir() { root } else { self.scratch }.join(".git");
         let mut objects = Objects::fetch(self.session, remote, revision.id, &git_dir)?;

@@ -32,7 +32,8 @@ use transport::Server;
 
 /// The interface that a fetch needs from its caller.
 pub trait Environment {
-    /// A client with the proxies and CAs for `host[:port]`. It should not follow redirects.
+    /// Returns an HTTP client that uses the proxies and CAs configured for `host[:port]`. The client should not follow
+    /// redirects.
     fn http_client(&self, host: &str) -> Result<HttpClient, String>;
 
     /// A secret of the build, such as `GIT_AUTH_TOKEN`.
@@ -68,7 +69,8 @@ pub fn resolve(address: &Address, environment: &dyn Environment) -> Result<Revis
     resolve().map_err(|error| report(address, &error))
 }
 
-/// Fetches a revision, using the empty directory `scratch`. Returns the directory below it that has the files.
+/// Fetches a revision and checks it out below the empty directory `scratch`. Returns the directory that contains the
+/// checked-out files.
 pub fn check_out(
     address: &Address,
     revision: &Revision,

@@ -1,4 +1,5 @@
-//! The state that all connections of one fetch share: the caller, the timeout and the byte count.
+//! The state that all connections of one fetch share: the caller's `Environment`, the timeout and the count of received
+//! bytes.
 
 use std::cell::Cell;
 use std::io;

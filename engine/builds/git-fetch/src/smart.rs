@@ -60,7 +60,8 @@ impl<'a> Smart<'a> {
         Ok(listed)
     }
 
-    /// Requests a pack with this commit or tag, without history if the server allows that.
+    /// Requests a pack that contains the commit or tag `id`. The history is left out if the server supports shallow
+    /// fetches.
     pub(crate) fn pack(&mut self, id: ObjectId) -> io::Result<SideBand<'_>> {
         let request = match &self.advertised {
             Some(listed) => self.request_of_version_0(listed, id)?,

@@ -7,8 +7,8 @@ use std::sync::atomic::AtomicBool;
 
 use git_fetch::{Address, Environment, HttpClient};
 
-/// A script that creates the test repositories. `app.git` has the tag `v1` in a pack and a later, loose commit. Its
-/// submodule is not at the tip of `lib.git`.
+/// A script that creates the test repositories. In `app.git`, the tag `v1` is stored in a pack, and a later commit is
+/// stored as loose objects. The submodule of `app.git` points to a commit that is not the tip of `lib.git`.
 const REPOSITORIES: &str = r#"
 git init -q -b main lib; cd lib; echo old >l; git add .; git commit -qm 1; pinned=$(git rev-parse HEAD)
 echo new >l; git commit -qam 2; git update-server-info; cd ..

@@ -122,7 +122,7 @@ pub(crate) struct Plan {
     pub(crate) uncached_builds: usize,
     pub(crate) containers: usize,
     pub(crate) image: Size,
-    /// How many times the log workload prints the file of lines.
+    /// How many times the log workload prints `/lines`, a text file in the small image.
     pub(crate) logs: usize,
     pub(crate) flow_seconds: usize,
 }

@@ -193,8 +193,8 @@ pub(crate) fn update(
     Ok(())
 }
 
-/// Applies the capability flags of `service update`. Adding a capability that the spec drops, or dropping one that it
-/// adds, resets that capability to its default.
+/// Applies `--cap-add` and `--cap-drop` for `service update`. If a flag names a capability that is in the spec's
+/// opposite list, the two cancel out and the capability returns to its default.
 fn update_capabilities(spec: &mut Value, options: &Options<'_>) {
     let [(add, added), (drop, dropped)] = [("cap-add", "C.CapabilityAdd"), ("cap-drop", "C.CapabilityDrop")]
         .map(|(name, path)| {

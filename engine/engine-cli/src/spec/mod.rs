@@ -1,4 +1,5 @@
-//! Builds the JSON values of service specs that both flags and stack files need. This module does no I/O.
+//! Helpers that build the JSON of a service spec, whether it comes from command-line flags or from a stack file. This
+//! module does no I/O.
 //!
 //! The defaults and the order of lists match Docker's client, because any difference in a spec causes its tasks to be
 //! replaced.

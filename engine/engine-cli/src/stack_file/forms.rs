@@ -142,7 +142,7 @@ pub(super) fn unknown<'a>(path: &str, key: &str, known: impl Iterator<Item = &'a
     format!("{path}: this key is not supported in a stack file{hint}")
 }
 
-/// Returns the entries of a mapping, which may be left empty.
+/// Returns the entries of a YAML mapping. A null value counts as an empty mapping.
 pub(super) fn entries<'a>(
     value: &'a Value,
     path: &str,

@@ -46,7 +46,7 @@ pub struct Assigned {
     pub inherited: Vec<Mounted>,
 }
 
-/// A container that is ready to be written.
+/// The plan for a new container, from which the engine creates the container on disk.
 #[derive(Debug)]
 pub struct Plan {
     /// The container's record. It has no mounts yet, because the engine must first create their volumes.

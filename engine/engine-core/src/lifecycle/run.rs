@@ -12,7 +12,8 @@ use crate::timestamp::Nanos;
 /// The initial delay between restart attempts. The delay doubles after each attempt.
 const FIRST_DELAY: Duration = Duration::from_millis(100);
 const LONGEST_DELAY: Duration = Duration::from_secs(60);
-/// A run longer than this counts as a success, so the delays begin again at the initial one.
+/// The run time beyond which a container's run counts as successful. Such a run resets the restart delay to its initial
+/// value.
 const LONG_RUN: Nanos = 10_000_000_000;
 
 /// How a program ended.
@@ -54,8 +55,8 @@ impl Record {
         due
     }
 
-    /// Records that the container's process exists. Clients see the container as running before the program's first
-    /// instruction.
+    /// Records that the container's process exists. From now on clients see the container as running, although its
+    /// program has not begun to execute yet.
     pub fn prepared(&mut self, pid: i32, now: Nanos) {
         self.state.phase = Phase::Starting { pid, previous_start: self.state.started_at };
         self.state.started_at = now;

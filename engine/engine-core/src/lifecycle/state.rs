@@ -51,7 +51,7 @@ pub struct State {
     pub(super) stopping: Option<StopReason>,
     /// The last signal requested for this run. A requested SIGKILL is never replaced by a later signal.
     pub(super) signal: Option<i32>,
-    /// How often the delay before the next restart by policy has been doubled. A long run resets it.
+    /// The number of times that the restart policy's delay has been doubled. A long run resets this count.
     pub(super) doublings: u32,
     /// How many runs have ended since the engine started.
     pub exits: u64,

@@ -20,7 +20,7 @@ pub use mount::{file_mount, mount};
 pub use process::{DEFAULT_PATH, ProcessContext, Seccomp, override_env};
 pub use sysctl::namespaced_sysctls;
 
-/// The host resources that the names in a record currently resolve to.
+/// The host resources that a container's record refers to by name, as the engine has currently resolved them.
 #[derive(Debug, Default)]
 pub struct Resolved {
     pub rootfs: Rootfs,

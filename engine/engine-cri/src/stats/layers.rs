@@ -14,7 +14,8 @@ use crate::{Cri, now};
 
 /// The shortest pause between two scans of the writable layers.
 const PAUSE: Duration = Duration::from_secs(9);
-/// The factor by which the duration of a long scan is multiplied to get the pause before the next scan.
+/// The length of the pause after a scan, as a multiple of that scan's duration. The pause is clamped between `PAUSE`
+/// and `LONGEST_PAUSE`.
 const PAUSE_PER_WALK: u32 = 100;
 /// The longest pause between two scans of the writable layers. With a longer pause, a pod could fill the disk
 /// unnoticed.

@@ -72,7 +72,7 @@ pub(crate) async fn sandboxes(
 struct Usage {
     cpu_nanos: u64,
     memory: u64,
-    /// Memory without the page cache that the kernel would drop first.
+    /// The memory usage minus the inactive page cache, which the kernel would reclaim first.
     working_set: u64,
     rss: u64,
     faults: u64,

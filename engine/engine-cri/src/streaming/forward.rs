@@ -18,8 +18,8 @@ use tokio::sync::oneshot;
 use crate::{Cri, Result};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
-/// How many times a refused connection is retried. The retries give a server that has just started one second to begin
-/// listening. They are needed because kubectl exits at the first refused connection.
+/// How many times a refused connection is retried. The retries last one second in total, so that a newly started server
+/// has time to begin listening. They are needed because kubectl exits at the first refused connection.
 const RETRIES: u32 = 10;
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 

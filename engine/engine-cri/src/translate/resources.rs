@@ -1,5 +1,5 @@
-//! Translates a container's resource limits. In CRI, 0 means "not set", which is no limit at creation and no change in
-//! an update.
+//! Translates a container's resource limits. In CRI, 0 means "not set", so it sets no limit when a container is
+//! created, and leaves the limit unchanged in an update.
 
 use engine_types::limits::Resources;
 

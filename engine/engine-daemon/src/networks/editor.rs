@@ -4,8 +4,8 @@
 //! editor uses it.
 //!
 //! Containers start and stop without taking the editor. That is safe for two reasons. A network is listed only while
-//! its bridge and firewall rules exist. And checking that none of its addresses is in use and removing it from the list
-//! happen in one atomic step.
+//! its bridge and firewall rules exist. Also, a single atomic step both checks that a network has no addresses in use
+//! and removes that network from the list.
 
 use std::ops::Deref;
 use std::sync::{MutexGuard, PoisonError};

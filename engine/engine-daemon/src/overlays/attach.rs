@@ -25,8 +25,9 @@ const RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
 /// the agent yet.
 const SETTLE: Duration = Duration::from_millis(500);
 
-/// Tracks the containers whose restart must wait for the swarm agent. While the engine is starting it serves no
-/// requests, so the agent cannot provide addresses for the containers that restart policies start.
+/// Tracks the containers whose restart must wait for the swarm agent. The engine applies restart policies during its
+/// startup, when it serves no requests yet. The agent therefore cannot provide addresses for those containers until
+/// later.
 #[derive(Default)]
 pub(super) struct Startup {
     finished: bool,
@@ -107,7 +108,8 @@ impl Overlays {
         });
     }
 
-    /// Publishes a request and waits for the id of its network.
+    /// Publishes an attachment request for the swarm agent, and waits for the outcome. Returns the ID of the network to
+    /// join.
     async fn request(&self, attachment: Attachment) -> Result<String, String> {
         let key = random::id();
         let called = attachment.network.clone();

@@ -11,8 +11,8 @@ use engine_types::error::chain;
 
 use super::{Kernel, Overlays, lock};
 
-/// The name of the underlay's file. Each overlay's file in the same directory is named by its network ID, and this name
-/// is too short to be an ID.
+/// The name of the underlay's file. It cannot collide with the overlays' files in the same directory, because they are
+/// named after network IDs, which are longer.
 const UNDERLAY_FILE: &str = "underlay";
 
 impl Overlays {
@@ -41,7 +41,7 @@ impl Overlays {
         })
     }
 
-    /// Returns the WireGuard underlay, which listens on the port after VXLAN's.
+    /// Returns the WireGuard underlay, opening it if necessary. It listens on the network's VXLAN port plus one.
     pub(super) fn underlay<'a>(
         &self,
         open: &'a mut Option<Underlay>,

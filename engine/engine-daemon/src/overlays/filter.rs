@@ -30,7 +30,8 @@ pub(crate) struct Filter {
 
 #[derive(Default)]
 struct State {
-    /// The desired filter. `None` until the first update, because the previous engine process may have left any filter.
+    /// The desired filter. It starts as `None` so that the first update is always applied, whatever filter the previous
+    /// engine process left in the kernel.
     desired: Option<SenderFilter>,
     /// The reason why the filter could not be installed.
     error: Option<String>,

@@ -117,7 +117,8 @@ impl Daemon {
         Ok(self.networks.firewall.set_shadowed(None)?)
     }
 
-    /// Adopts the previous engine's uplink, or creates one.
+    /// Returns the uplink, which is the endpoint that connects the ingress overlay to the gateway bridge. Adopts the
+    /// uplink of the previous engine process if possible, and otherwise creates a new uplink.
     fn connect_uplink(&self, overlay: &Overlay) -> Result<Endpoint> {
         let overlays = &self.networks.overlays;
         if overlay.has_uplink()?

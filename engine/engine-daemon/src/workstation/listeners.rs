@@ -97,7 +97,8 @@ fn inodes(pid: i32) -> impl Iterator<Item = u64> {
     })
 }
 
-/// Parses a line of the kernel's socket table. Returns `None` unless it is a server that the workstation can reach.
+/// Parses a line of the kernel's socket table. Returns `None` unless the socket belongs to a server that the
+/// workstation can reach.
 fn parse(protocol: Protocol, line: &str) -> Option<(u64, Port)> {
     const LISTENING: &str = "0A";
     const UNCONNECTED: &str = "07";
@@ -116,7 +117,8 @@ fn parse(protocol: Protocol, line: &str) -> Option<(u64, Port)> {
     is_server.then_some((inode.parse().ok()?, port))
 }
 
-/// Parses an address written as 32-bit words in native byte order. A socket on `::` usually accepts IPv4 too.
+/// Parses an address written as 32-bit words in native byte order. `::` is returned as `0.0.0.0`, because a socket on
+/// `::` usually accepts IPv4 too.
 fn parse_address(text: &str) -> Option<IpAddr> {
     let words = hex::decode(text).ok()?;
     let bytes: Vec<u8> =

@@ -82,7 +82,8 @@ mod tests {
         }
     }
 
-    /// Each input is `hello\n` compressed twice separately and concatenated, as parallel compressors write it.
+    /// Checks decompression of concatenated streams, which parallel compressors produce. Each input consists of two
+    /// separately compressed copies of `hello\n`.
     #[test]
     fn every_compression_is_undone() {
         for (packed, expected) in [

@@ -17,7 +17,8 @@ pub fn tree_size(root: BorrowedFd<'_>) -> io::Result<u64> {
     Ok(sum)
 }
 
-/// The bytes on disk and the inodes that everything below an opened directory occupies, as `du` counts them.
+/// Returns the disk space in bytes and the number of inodes used by the contents of an open directory. Both are counted
+/// as in `du`.
 pub fn disk_usage(root: BorrowedFd<'_>) -> io::Result<(u64, u64)> {
     let mut bytes = 0;
     let mut inodes = 0;

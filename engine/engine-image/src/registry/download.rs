@@ -26,7 +26,8 @@ pub struct Download {
 }
 
 impl Registry {
-    /// A client with the proxies and certificates for `host[:port]`, for other protocols over HTTP.
+    /// Returns an HTTP client with the proxies and certificates configured for `host[:port]`. It is meant for
+    /// HTTP-based protocols other than the registry protocol.
     pub fn http_client(&self, host: &str) -> Result<reqwest::Client> {
         // Its requests are not checked one by one, and must not go around an unusable proxy.
         let routes = super::proxy::Routes::new(&self.inner.config.proxies, host);
@@ -72,7 +73,8 @@ impl Download {
         self.response.chunk().await
     }
 
-    /// Whether the server has compressed the file for the transfer. The pieces are then still compressed.
+    /// Whether the server has applied gzip as the `Content-Encoding`. If so, `chunk` returns data that is still
+    /// compressed.
     pub fn is_gzip_encoded(&self) -> bool {
         let encoding = self.response.headers().get(header::CONTENT_ENCODING);
         encoding.is_some_and(|name| name.as_bytes().eq_ignore_ascii_case(b"gzip"))

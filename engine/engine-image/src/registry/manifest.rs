@@ -262,7 +262,8 @@ pub(super) fn pull_failure(error: ImageError, reference: &Reference) -> ImageErr
 mod tests {
     use super::*;
 
-    /// Returns the index entry that is selected for a platform, identified by the last digit of its digest.
+    /// Builds an image index with an entry for each of `platforms`, and returns the position of the entry that is
+    /// chosen for `wanted`.
     fn chosen(platforms: &[&str], wanted: &str) -> Option<usize> {
         let item = |(at, platform): (usize, &&str)| {
             let platform = (!platform.is_empty()).then(|| {

@@ -85,14 +85,14 @@ impl Default for RegistryConfig {
     }
 }
 
-/// How long the client waits. No transfer has a limit on its whole duration.
+/// The registry client's retry pause and timeouts. None of them limits the total duration of a transfer.
 #[derive(Debug, Clone, Copy)]
 #[non_exhaustive]
 pub struct Timing {
     /// The pause before a retry, which is multiplied by the number of failed attempts.
     pub pause: Duration,
-    /// The timeout from a request's last progress to the response headers. A caching registry may first fetch a whole
-    /// layer.
+    /// How long to wait for the response headers after a request last made progress. This must allow for a caching
+    /// registry, which may fetch a whole layer before it responds.
     pub response: Duration,
     /// The timeout between two chunks of a response.
     pub stall: Duration,

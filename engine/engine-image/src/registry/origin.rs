@@ -22,7 +22,7 @@ pub(super) fn is_move(from: &Url, to: &Url) -> bool {
     !loses_tls && to.path().trim_end_matches('/').ends_with("/v2")
 }
 
-/// The repository in a URL of the registry protocol.
+/// Extracts the repository name from a registry API URL.
 pub(super) fn repository(url: &Url) -> Option<&str> {
     let (_, path) = url.path().split_once("/v2/")?;
     let end = ["/manifests/", "/blobs/", "/tags/"].into_iter().filter_map(|part| path.rfind(part)).max()?;

@@ -1,5 +1,5 @@
-//! Pushes images. Blobs that the repository has are skipped, and blobs in the registry's other repositories are
-//! mounted.
+//! Pushes images. A blob is skipped if the target repository already has it. If another repository of the same registry
+//! has the blob, it is mounted from there instead of uploaded.
 //!
 //! The images of a multi-platform build are pushed as one image index.
 
@@ -127,7 +127,8 @@ impl Registry {
         manifest_of(config, sent.into_iter().rev().map(|(_, descriptor)| descriptor).collect())
     }
 
-    /// Sends each image under its digest, and returns their index with the media type.
+    /// Pushes the image of each platform under its manifest's digest. Returns the media type and bytes of an image
+    /// index that lists those images.
     async fn push_platforms(&self, push: &Push, images: &[Arc<Image>]) -> Result<(&'static str, Vec<u8>)> {
         let mut index_type = LIST;
         let mut manifests = Vec::new();

@@ -58,7 +58,7 @@ struct Purpose {
     mount_source: String,
 }
 
-/// A request that can be repeated, also to the target of a redirect.
+/// A request that can be sent again, either to the same URL or to the target of a redirect.
 struct Call<'a> {
     method: Method,
     /// The repository that a layer is mounted from, or empty. A mount uses a separate token, so that being denied

@@ -52,7 +52,8 @@ struct Running {
     watchers: Arc<Watchers>,
 }
 
-/// Which pull started the download that a pull is waiting for.
+/// Identifies who started a shared download: the waiting pull itself, or another pull from the same or a different
+/// endpoint.
 enum Starter {
     ThisPull,
     SameEndpoint,
@@ -170,7 +171,8 @@ impl Transfers {
     }
 }
 
-/// Shows "Waiting" unless `slot` is free at once.
+/// Waits for a transfer slot. If the slot is not free immediately, periodically reports the layer's status as
+/// "Waiting".
 async fn wait<T>(slot: impl Future<Output = T>, layer: &Digest, sink: &dyn Sink) -> T {
     let mut slot = pin!(slot);
     let mut silence = Duration::ZERO;

@@ -65,7 +65,7 @@ impl Store {
         }
     }
 
-    /// Finds an image and adds it to this handle's lease, if there is one, in one step.
+    /// Finds an image. If this handle has a lease, the image is added to the lease in the same atomic step.
     pub(super) fn find_leased<E>(
         &self,
         find: impl FnOnce(&Store) -> Result<Arc<Image>, E>,

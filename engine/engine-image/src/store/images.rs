@@ -56,7 +56,7 @@ pub(super) struct ImageMeta {
     pub last_tagged: String,
 }
 
-/// One line of `docker history`, newest first.
+/// One line of `docker history`, which lists the newest line first.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct HistoryLine {
     /// The image ID, or `<missing>` if the entry has no local image.

@@ -160,7 +160,7 @@ impl LayerWriter {
 }
 
 impl Store {
-    /// Adds a layer whose files are in place to the index.
+    /// Adds a layer to the index. The layer's files must already be at their final paths.
     fn publish(&self, layer: Layer) -> LayerHold {
         let mut index = self.index();
         *index.holds.entry(layer.diff_id).or_default() += 1;

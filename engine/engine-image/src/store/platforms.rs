@@ -18,7 +18,7 @@ fn link_to(next: &ImageId) -> String {
 }
 
 impl Image {
-    /// The image of the same build for the next platform.
+    /// Returns the ID of the next image in the chain of a multi-platform build, if there is one.
     pub(super) fn next_platform(&self) -> Option<ImageId> {
         self.parent.filter(|parent| self.raw.ends_with(link_to(parent).as_bytes()))
     }

@@ -1,6 +1,7 @@
-//! Reads a stream on one thread while another consumes it.
+//! Reads a stream on one thread while another thread consumes it.
 //!
-//! Decompressing and hashing a layer take about as long as creating its files, and most of an image is usually in one layer.
+//! This speeds up unpacking a layer, because decompressing and hashing take about as long as creating the files.
+//! Unpacking several layers in parallel is not enough, because most of an image is usually in one layer.
 
 use std::io::{self, BufRead, Read};
 use std::ops::Range;

@@ -171,7 +171,8 @@ impl Editor<'_> {
         Ok(!self.references_to(&image.id).is_empty())
     }
 
-    /// Removes the references of an image that was given by ID, if they all belong to one repository.
+    /// Removes all references to an image that the user named by its ID. Does nothing if the image has several tags, or
+    /// references in several repositories.
     fn untag_by_id(
         &self,
         image: &Image,

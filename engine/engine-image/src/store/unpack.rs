@@ -68,7 +68,7 @@ impl Store {
         }
     }
 
-    /// Makes a layer of a container's changes; the container keeps them (`docker commit`).
+    /// Creates a layer from a container's changes, for `docker commit`. The container keeps its changes.
     pub fn commit_writable(&self, writable: &Writable) -> Result<LayerHold> {
         let upper =
             overlay::open_directory(&writable.upper).map_err(ImageError::file("open", &writable.upper))?;
@@ -166,7 +166,8 @@ impl Store {
         Err(ImageError::Mismatch { what: "the layer's unpacked copy".into(), expected: layer.diff_id, found })
     }
 
-    /// Reads a compressed or plain layer, keeping compressed bytes as a blob with this media type.
+    /// Unpacks a compressed or uncompressed layer into the store. If the layer is compressed, its original bytes are
+    /// also kept as a blob of type `media_type`.
     pub(crate) fn take_layer(
         &self,
         raw: impl BufRead + Send,
@@ -214,7 +215,7 @@ impl Store {
         writer.finish(LayerFacts { blob: Some((tee.blob, media_type.to_owned())), ..facts })
     }
 
-    /// A fresh path below `tmp/`, for detached mounts by other crates of the engine.
+    /// Returns an unused path below `tmp/`, which other engine crates can use to create a detached mount.
     pub fn scratch(&self) -> PathBuf {
         self.temporary()
     }

@@ -20,7 +20,7 @@ pub(super) struct Writeback {
 }
 
 impl Writeback {
-    /// Waits for a running sync, and returns any earlier sync's error once.
+    /// Waits for a running sync to finish. If a background sync has failed, returns its error and clears it.
     pub(super) fn finish(&self) -> io::Result<()> {
         self.failure().take().map_or(Ok(()), Err)
     }

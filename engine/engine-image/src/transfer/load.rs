@@ -78,9 +78,12 @@ impl Store {
         self.load_protecting(archive, platform, None, quiet, sink)
     }
 
-    /// Works like [`Store::load_for`]. If `protected` is given, the archive is treated as untrusted. The archive then
-    /// cannot assign an image name that has its last component in `protected`, looks like a digest or ID, or was pulled
-    /// from a registry.
+    /// Works like [`Store::load_for`]. If `protected` is given, the archive is treated as untrusted, and may not assign
+    /// an image name in any of these cases:
+    ///
+    /// - The name's last component is listed in `protected`.
+    /// - The name looks like a digest or an ID.
+    /// - The name currently refers to an image that was pulled from the name's registry.
     pub fn load_protecting(
         &self,
         archive: impl BufRead + Send,
@@ -327,7 +330,8 @@ fn looks_like_json(name: &Path, start: &[u8], size: u64) -> bool {
     size <= LARGEST_JSON && !is_tar && (brace || named)
 }
 
-/// Whether a member may be a layer. `ID/VERSION`, `oci-layout` and similar files are not.
+/// Whether an archive member may be a layer, judging by its name. Returns false for metadata files such as `ID/VERSION`
+/// and `oci-layout`.
 fn looks_like_layer(name: &Path) -> bool {
     oci::blob_digest(name).is_some()
         || name.extension().is_some_and(|extension| extension == "tar" || extension == "gz")

@@ -1,4 +1,5 @@
-//! Tests the client against strict, static and flaky registries, which behave unlike Debian's.
+//! Tests the registry client against strict, static and flaky registries, which behave differently from the registry
+//! that Debian packages.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 

@@ -349,7 +349,8 @@ fn damage_blobs(root: &Path) {
 
 const KILL_STORE: &str = "ENGINE_IMAGE_TEST_KILL_STORE";
 
-/// This is not a test in itself. The next test runs it in a separate process and kills it.
+/// Loads an archive into a store. This is a helper for `a_kill_at_any_moment_leaves_no_half_image`, which runs it in a
+/// separate process and kills that process.
 #[test]
 fn load_until_killed() {
     let Some(root) = std::env::var_os(KILL_STORE) else { return };

@@ -36,7 +36,7 @@ struct Tokens {
 }
 
 impl Tokens {
-    /// Serves until the test's process ends.
+    /// Starts the authorization server, which runs until the test process exits.
     fn serve(fixture: &Path) -> Option<Tokens> {
         let key = fixture.join("key.pem");
         let certificate = fixture.join("cert.pem");

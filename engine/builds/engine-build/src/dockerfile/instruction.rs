@@ -5,7 +5,7 @@ use engine_image::Healthcheck;
 use super::ParseError;
 use super::words;
 
-/// An instruction and its line, as printed in `Step n/m : …`.
+/// A parsed instruction, with the text that is printed for it in `Step n/m : …`.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Instruction {
     pub command: Command,

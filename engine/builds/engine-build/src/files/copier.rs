@@ -59,7 +59,8 @@ impl<'a> Copier<'a> {
         }
     }
 
-    /// Copies each match. With `unpack`, archives are extracted instead.
+    /// Copies each selected file or directory to the destination. With `unpack`, archives are extracted instead of
+    /// copied.
     pub(crate) fn copy(&mut self, from: BorrowedFd<'_>, selected: &Selected, unpack: bool) -> io::Result<()> {
         if selected.keeps_parents && selected.matches.is_empty() {
             self.make_directories(Path::new(self.destination))?;

@@ -9,7 +9,7 @@ use crate::dockerfile::spelling::suggestion;
 const KEYS: &str = "env from gid id mode readonly required ro rw sharing size source target type uid";
 const TYPES: &str = "bind, cache, secret, ssh, tmpfs";
 
-/// Reads one `--mount`. `agents` is the number of ssh mounts before it.
+/// Parses one `--mount` flag. `agents` is the number of ssh mounts that precede this mount.
 pub(super) fn parse(text: &str, scope: &mut Scope<'_>, agents: usize) -> Result<Mount, String> {
     let mut fields = Fields::parse(text, scope)?;
     let kind = fields.take("type").unwrap_or_else(|| "bind".into()).to_lowercase();

@@ -130,7 +130,7 @@ fn narrowed(context: Source, subdirectory: &str) -> Result<Source, String> {
     }
 }
 
-/// Fetches the paths of a context that its ignore file does not exclude. `name` is empty for the main context.
+/// Fetches a build context, leaving out the paths that its ignore file excludes. `name` is empty for the main context.
 pub(super) async fn fetch_context(
     runner: &Runner,
     name: &str,
@@ -203,7 +203,8 @@ fn read_here(directory: &Directory, paths: &[String]) -> io::Result<Vec<Option<V
     paths.iter().map(read).collect()
 }
 
-/// Downloads a git repository, or an archive or Dockerfile from a web server.
+/// Downloads a remote build context. `url` names either a git repository or a file on a web server. That file may be an
+/// archive or a Dockerfile.
 async fn download(
     runner: &Runner,
     url: &str,

@@ -24,7 +24,7 @@ pub struct Request {
     pub context: Source,
     /// The subdirectory of a remote context that steps see. The Dockerfile's path stays relative to the context's root.
     pub context_subdirectory: String,
-    /// The client's directory that has the Dockerfile; `None` if it is in the context.
+    /// The client's directory that contains the Dockerfile, or `None` if the Dockerfile is in the build context.
     pub dockerfile_directory: Option<String>,
     /// Contexts that replace the stage or image of the same name. In a multi-platform build, `NAME::PLATFORM` applies
     /// to one platform only.

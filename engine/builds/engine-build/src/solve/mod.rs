@@ -1,7 +1,8 @@
 //! The builder that serves BuildKit clients. It plans a Dockerfile and then runs the required stages in parallel.
 //!
-//! A step's result is a layer, kept in the cache under a key of the step's parent, its operation and the content of
-//! the files it reads. No intermediate images are made, and a build from the cache gives the same image ID.
+//! A step's result is a layer, which is kept in the cache. The cache key covers the step's parent, the step's operation
+//! and the content of the files that the step reads. No intermediate images are made, and a build from the cache gives
+//! the same image ID.
 
 mod cache;
 mod definition;
@@ -85,7 +86,7 @@ pub trait Engine: Send + Sync {
         sink: Arc<dyn Sink>,
     ) -> BoxFuture<'a, Result<Fetched, String>>;
 
-    /// A client for the git server at `host[:port]`, which follows no redirects.
+    /// Returns an HTTP client for the git server at `host[:port]`. The client does not follow redirects.
     fn http_client(&self, host: &str) -> Result<HttpClient, String> {
         Err(format!("this engine has no HTTP client for {host}"))
     }

@@ -203,7 +203,8 @@ impl Mounts {
         (std::mem::take(&mut self.specs), std::mem::take(&mut self.secret_env))
     }
 
-    /// Removes the mount points that are still empty from the step's changes.
+    /// Removes leftover mount points from `upper`, the directory that holds the step's changes. A mount point is kept
+    /// if it is not empty.
     pub(super) fn finish(self, upper: BorrowedFd<'_>) {
         for path in ENGINE_FILES.iter().map(Path::new).chain(self.missing.iter().map(PathBuf::as_path)) {
             let (Some(parent), Some(name)) = (path.parent(), path.file_name()) else { continue };

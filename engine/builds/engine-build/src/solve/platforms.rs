@@ -31,8 +31,8 @@ pub(super) async fn solve(
     Ok(first)
 }
 
-/// Removes duplicate platforms and puts the best match for `here`, the engine's own platform, first. The order matters
-/// because an image name resolves to the image of the first platform.
+/// Removes duplicate platforms, and starts the list with the best match for the engine's own platform, `here`. The
+/// order matters because an image name resolves to the image of the first platform.
 fn in_order(texts: &[String], here: &Platform) -> Result<Vec<String>, String> {
     if texts.len() > MAX_PLATFORMS {
         return Err(format!("a build has at most {MAX_PLATFORMS} platforms"));

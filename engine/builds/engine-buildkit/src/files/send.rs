@@ -28,8 +28,9 @@ struct Listed<'a> {
     path: PathBuf,
 }
 
-/// Sends the files below each root until the receiver has finished. A root with a name goes into a directory of that
-/// name. The names must be sorted. Returns the bytes of content sent.
+/// Sends the files below each root directory, and waits until the receiver has finished. If a root has a name, its
+/// files are placed in a directory of that name. `roots` must be sorted by name. Returns the number of bytes of file
+/// content sent.
 pub(crate) async fn send_trees(
     roots: Vec<(String, OwnedFd)>,
     sender: &Sender,

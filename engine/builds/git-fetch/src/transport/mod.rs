@@ -18,7 +18,7 @@ use crate::smart::Smart;
 /// The maximum size of a ref listing, enough for about a million refs.
 pub(crate) const LARGEST_LISTING: u64 = 128 << 20;
 
-/// A server that has answered.
+/// A git server that the fetch has connected to, using either the smart or the dumb protocol.
 pub(crate) enum Server<'a> {
     Smart(Smart<'a>),
     Dumb(Box<Dumb<'a>>),

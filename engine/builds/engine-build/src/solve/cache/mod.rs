@@ -9,8 +9,9 @@
 //! The cache is never synced to disk, so any part of it may be lost. A record is dropped if it cannot be read or its
 //! layer is missing.
 //!
-//! A step's key covers its operation, the content that it reads, and the run of the step before it. An inline cache
-//! uses a second key, from definitions alone, so that stages whose layers were not pushed need not run.
+//! A step's key covers its operation, the content that it reads, and the particular run of the preceding step. An
+//! inline cache uses a second key, which covers the definitions of other stages instead of their files. That key can be
+//! computed without running those stages, whose layers were not pushed with the image.
 
 mod directories;
 mod policy;
@@ -81,8 +82,8 @@ pub(super) struct Cached {
 }
 
 impl Cache {
-    /// Creates a cache in `directory`, which must be on the store's file system. Without a `limit`, the cache is never
-    /// collected. The default limit depends on the size of the disk.
+    /// Creates a cache in `directory`, which must be on the store's file system. If `limit` is `None`, the cache is
+    /// never garbage-collected. If it is `Some(Space::default())`, the size limit depends on the size of the disk.
     pub fn new(store: Store, directory: PathBuf, limit: Option<Space>) -> Self {
         Self {
             store,
