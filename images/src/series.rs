@@ -1,7 +1,7 @@
 //! Identifies a release's kernel, and encodes it in the release's version.
 //!
 //! ```text
-//! 0.1.0+6.1.195.1.20261216     the programs 0.1.0 with Debian's kernel 6.1.195-1 of 2026-12-16
+//! 0.1.0+6.1.195.1.20261216     version 0.1.0 of the programs, with Debian's kernel 6.1.195-1 of 2026-12-16
 //! ```
 //!
 //! Machines order versions with the crate `semver`, which compares what follows the `+` number by number. A newer

@@ -3,15 +3,22 @@
 //!
 //! ```text
 //! let runtime = Runtime::new(RuntimeConfig { state_dir, shim: ShimProgram::Sibling, .. })?;
-//! let cgroup  = runtime.make_cgroup(&id, &resources)?;          // dirs + limits, v1/hybrid/v2
-//! let spec    = Spec { cgroup: cgroup.spec(), .. };             // engine_shim::spec
-//! let c       = runtime.prepare(&spec).await?;                  // shim spawned, mounts made, program waiting
-//! let stream  = c.attach(AttachStreams::OUTPUT).await?;         // before start: no byte is lost
-//! c.start().await?;                                             // Err(StartError{code: 126|127|128, message})
-//! let exit    = c.wait().await;                                 // as many waiters as you like
-//! runtime.remove(&id).await?;                                   // cgroup, state directory
-//! // after a restart of engined:
-//! for id in runtime.list()? { match runtime.adopt(&id).await? { Adopted::Running(c) => .., Adopted::Prepared(c) => .., Adopted::Exited(exit) => .. } }
+//! let cgroup = runtime.make_cgroup(&id, &resources)?;     // creates cgroups (v1, hybrid or v2) and sets limits
+//! let spec = Spec { cgroup: cgroup.spec(), .. };          // see `engine_shim::spec`
+//! let container = runtime.prepare(&spec).await?;          // spawns the shim and sets up mounts; the program waits
+//! let stream = container.attach(Streams::OUTPUT).await?;  // attach before `start`, so that no output is lost
+//! container.start().await?;                               // `RuntimeError::Start` has exit code 126, 127 or 128
+//! let exit = container.wait().await;                      // any number of callers may wait
+//! runtime.remove(&id).await?;                             // removes the cgroups and the state directory
+//!
+//! // After a restart of engined:
+//! for id in runtime.list()? {
+//!     match runtime.adopt(&id).await? {
+//!         Adopted::Running(container) => ..,
+//!         Adopted::Prepared(container) => ..,
+//!         Adopted::Exited(exit) => ..,
+//!     }
+//! }
 //! ```
 //!
 //! A `Container` is the handle through which a container is controlled and inspected, and is cheap to clone. A

@@ -3,9 +3,9 @@
 //! [`Loopback`] serves it on a workstation, [`Member`] on the port of a cluster member. Both use one pipeline:
 //!
 //! ```text
-//! Topology ─▶ collect ─▶ observed ─▶ rows ─▶ board ─▶ routes ─▶ page/
-//! where to    one task   the last    state,  what     one stream
-//! look        a source   of each     reason  changed  a browser
+//! Topology ─▶ collect ───▶ observed ─────▶ rows ──────▶ board ──────▶ routes ─────▶ page/
+//! the data    one task     latest report   states and   snapshots     one stream
+//! sources     per source   per source      reasons      and changes   per browser
 //! ```
 //!
 //! No source waits for another, and nothing is stored. The browser tests are in `tests/dashboard-tests`.

@@ -6,11 +6,13 @@
 //! little endian.
 //!
 //! ```text
-//! page     id u64 | kind u16 | entries u16 | further pages u32 | entries | their keys and values
-//! leaf     flags u32 | distance from here to the key u32 | key length u32 | value length u32
-//! branch   distance from here to the key u32 | key length u32 | child page u64
-//! bucket   (a value, flag 1) first page u64 | sequence u64 | if the first page is 0: the only page itself
-//! meta     magic u32 | version u32 | page size u32 | 0 u32 | bucket | free list u64 | pages u64 | transaction u64 | FNV-1a u64
+//! page          id u64 | kind u16 | entry count u16 | overflow page count u32 | entries | their keys and values
+//! leaf entry    flags u32 | key offset from this entry u32 | key length u32 | value length u32
+//! branch entry  key offset from this entry u32 | key length u32 | child page u64
+//! bucket        root page u64 | sequence u64 | inline page, if the root page is 0
+//!               (stored as the value of a leaf entry with flag 1)
+//! meta          magic u32 | version u32 | page size u32 | 0 u32 | root bucket | free list page u64 |
+//!               page count u64 | transaction number u64 | FNV-1a checksum u64
 //! ```
 //!
 //! Our snapshots have this form so that etcd's tools read them, and a new cluster of either kind can start from

@@ -3,19 +3,22 @@
 //! The first byte of a key selects the table. Numbers are big endian, so that keys sort in numeric order.
 //!
 //! ```text
-//! 0 name                      one value of the state itself (revision, compacted, applied …)
-//! 1 space key                 a live key: its newest generation                      -> Generation
-//! 2 revision sub              what was written then                                  -> Record
-//! 3 space esc(key) rev sub    a superseded generation or a deletion, for old reads   -> Generation
-//! 4 revision sub              what this write made obsolete, for compaction          -> Obsolete
-//! 5 lease                     granted and remaining time to live
-//! 6 lease key                 an attached key
-//! 7 alarm member              a raised alarm
-//! 8 member                    a member of the cluster
-//! 9 member                    an id that was removed and never comes back
-//! 10 name                     a user
-//! 11 name                     a role
-//! 12 hash                     what a user shows instead of the password for some time: when it ends, and whose it is
+//! table  rest of the key                  contents
+//! 0      name                             a metadata value (revision, compacted, applied …)
+//! 1      space key                        `Generation`: the latest version of a live key
+//! 2      revision sub                     `Record`: the write at this position in history
+//! 3      space escaped(key) revision sub  `Generation`: a superseded version or a deletion, for reads at old revisions
+//! 4      revision sub                     `Obsolete`: the data that this write made obsolete, for compaction
+//! 5      lease                            the lease's granted and remaining TTL
+//! 6      lease key                        a key that is attached to the lease
+//! 7      alarm member                     an active alarm
+//! 8      member                           a member of the cluster
+//! 9      member                           the ID of a removed member, which is never reused
+//! 10     name                             a user
+//! 11     name                             a role
+//! 12     hash                             an authentication token's expiry time and user
+//!
+//! `space` is the key space (v2 or v3). `sub` is the index of a write within its transaction.
 //! ```
 
 use std::io;

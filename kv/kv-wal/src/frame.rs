@@ -2,7 +2,7 @@
 //! sequence number.
 //!
 //! ```text
-//! frame   length u32 | checksum u32 | number u64 | records, zero padded to 8 bytes
+//! frame   length u32 | checksum u32 | sequence number u64 | records, zero padded to a multiple of 8 bytes
 //! record  kind u8 | length u32 | payload            (an entry's payload starts with its index, u64)
 //! ```
 //! Integers are little endian. The length covers the records without padding, and the checksum covers the sequence

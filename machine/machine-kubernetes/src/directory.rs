@@ -1,9 +1,9 @@
 //! Manages the workstation's Kubernetes files for a cluster, which are in `kubernetes/` in the cluster's directory.
 //!
 //! ```text
-//! record.json    settings, the local port, and the kubeconfig files that have its context
+//! record.json    the settings, the local port, and the paths of the kubeconfig files that have the cluster's context
 //! secrets.json   the CAs, the service accounts' key and the encryption key
-//! ca.pem         the CA's certificate again, for clients
+//! ca.pem         a copy of the CA's certificate, for clients
 //! admin.pem      the administrator's certificate and key, in one file so that they are replaced together
 //! ```
 

@@ -2,13 +2,13 @@
 //!
 //! ```text
 //! certs/           ca.pem ca-key.pem cert.pem key.pem
-//! machines/NAME/   config.json, keys, and whatever the driver keeps
+//! machines/NAME/   config.json, keys, and the driver's files
 //! images/ID/       manifest.json and the files it lists
-//! cache/  locks/   what can be thrown away when nothing runs
-//! failed/          serial logs of machines that never got ready
+//! cache/  locks/   cached data and lock files, which can be deleted when nothing is running
+//! failed/          serial logs of machines that never became ready
 //! leftovers/ID/    machines that `rm -f` could not remove at their provider
-//! id               tags the resources of this store at providers
-//! renamed/NAME     what a machine that had this name is called now
+//! id               the store's ID, which tags its resources at providers
+//! renamed/NAME     the current name of the machine that was formerly called NAME
 //! ```
 //!
 //! The store's files contain no absolute paths, so a store can be moved. This crate treats driver data and certificates

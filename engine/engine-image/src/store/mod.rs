@@ -2,17 +2,18 @@
 //!
 //! ```text
 //! format             the version of this layout
-//! blobs/HEX          compressed layers as a registry or archive gave them (a push sends these bytes again)
-//! l/NAME/            unpacked layers, overlay-ready; NAME is short, for overlay's one-page option string
-//! layers/HEX.json    what is known of a layer, by the digest of its uncompressed tar
-//! layers/HEX.split   its tar without the file contents, when no blob is kept (see `archive::split`)
-//! images/HEX.json    image configurations, byte for byte; HEX.meta beside it is ours
-//! references.json    names and digests → image
-//! pulled.json        digests of manifests and indexes, with a platform → image
-//! pinned/HEX         layers that the build cache keeps
-//! rw/ID/             containers' writable layers
-//! unsynced/HEX       layers a power cut could damage still
-//! tmp/               work in progress; emptied at start, so a killed process leaves no half image
+//! blobs/HEX          compressed layers, as received from a registry or archive; a push sends the same bytes
+//! l/NAME/            layers unpacked for overlayfs; NAME is short because the mount options must fit in one page
+//! layers/HEX.json    a layer's metadata; HEX is the digest of its uncompressed tar
+//! layers/HEX.split   the layer's tar without the file contents, if no blob is stored (see `archive::split`)
+//! images/HEX.json    an image's configuration, byte for byte
+//! images/HEX.meta    the image's local metadata
+//! references.json    maps names and digests to images
+//! pulled.json        maps the digest of a manifest or index, together with a platform, to an image
+//! pinned/HEX         marks a layer that the build cache retains
+//! rw/ID/             a container's writable layer
+//! unsynced/HEX       marks a layer that is not yet synced to disk, which a power failure could corrupt
+//! tmp/               work in progress; emptied at startup, so that a killed process leaves no partial image
 //! ```
 //!
 //! Every change is written to disk before the index is updated, and images are written last. The leftovers of an

@@ -2,9 +2,9 @@
 //!
 //! ```text
 //! /var/lib/kubernetes/
-//!   programs/v1.34.3/   the four programs; `lib/ld.so` and `lib/*.so*` for those that need a loader
+//!   programs/v1.34.3/   the four programs, with `lib/ld.so` and `lib/*.so*` for those that are dynamically linked
 //!   settings.json       the cluster's settings
-//!   private/            mode 0700: secrets (managers), certificates, configuration files, `admin.kubeconfig` (managers)
+//!   private/            mode 0700: certificates, configuration files and, on managers, secrets and `admin.kubeconfig`
 //! ```
 
 use crate::Version;

@@ -1,12 +1,13 @@
 //! Derives the records of Kubernetes' DNS specification 1.1 from Services and EndpointSlices. This module does no I/O.
 //!
 //! ```text
-//! SERVICE.NS.svc.cluster.local              A      its cluster IP, or if it is headless, its ready endpoints
-//!                                           CNAME  for an ExternalName
-//! HOST.SERVICE.NS.svc.cluster.local         A      one endpoint: its host name, or its address with dashes
+//! SERVICE.NS.svc.cluster.local              A      the cluster IP, or the ready endpoints of a headless Service
+//!                                           CNAME  the target of an ExternalName Service
+//! HOST.SERVICE.NS.svc.cluster.local         A      one endpoint; HOST is its host name, or its address with dashes
 //! _PORT._PROTO.SERVICE.NS.svc.cluster.local SRV    a named port
-//! 10-244-0-2.NS.pod.cluster.local           A      that address
-//! 10.0.96.10.in-addr.arpa                   PTR    a Service, an endpoint of a headless one, or any with a host name
+//! 10-244-0-2.NS.pod.cluster.local           A      the address in the name, here 10.244.0.2
+//! 10.0.96.10.in-addr.arpa                   PTR    a Service, an endpoint of a headless Service, or an endpoint
+//!                                                  that has a host name
 //! ```
 //!
 //! As with CoreDNS, a Service's own name has the SRV records of all its ports, which Helm charts use to find peers.

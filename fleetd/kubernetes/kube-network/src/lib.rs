@@ -3,9 +3,9 @@
 //! ```text
 //! Nodes ───────────────────── nodes ───────────────▶ routes, VXLAN or WireGuard, the table `kube-nodes`
 //! Services, EndpointSlices ── services ── rules ───▶ the table `kube-services`
-//!                                 ├────── flows ───▶ stale UDP flows are forgotten
+//!                                 ├────── flows ───▶ deletion of stale UDP conntrack entries
 //!                                 └────── health ──▶ listeners for `healthCheckNodePort`
-//! NetworkPolicies, Pods ───── policies ────────────▶ the table `kube-policy`; new pods are let in
+//! NetworkPolicies, Pods ───── policies ────────────▶ the table `kube-policy`, admission of new pods
 //! ```
 //!
 //! All decisions are pure functions of these collections. Packets never pass through this process, and it removes

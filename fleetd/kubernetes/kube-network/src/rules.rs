@@ -1,11 +1,11 @@
 //! Builds the nftables table `kube-services`. This module does no I/O.
 //!
 //! ```text
-//! services         address and port, or a port of the node  ──▶  one of the chains below
-//! sources/PORT     a load balancer's allowed callers        ──▶  external/PORT
-//! external/PORT    the external traffic policy              ──▶  cluster/PORT or local/PORT
-//! cluster/PORT     an endpoint: the caller's last one, or one at random
-//! local/PORT       the same among this node's endpoints
+//! services         matches an address and port, or a node port     ──▶  one of the chains below
+//! sources/PORT     checks a load balancer's allowed source ranges  ──▶  external/PORT
+//! external/PORT    applies the external traffic policy             ──▶  cluster/PORT or local/PORT
+//! cluster/PORT     picks a random endpoint or, with session affinity, the client's previous endpoint
+//! local/PORT       like cluster/PORT, but picks only from this node's endpoints
 //! ```
 //!
 //! Only a connection's first packet gets here, and its cost does not depend on the number of Services.

@@ -6,9 +6,9 @@
 //! translated to an endpoint's address.
 //!
 //! ```text
-//! ingress/ADDRESS             an isolated pod: jumps to each of its policies, then drops
-//! ingress/NAMESPACE/POLICY    each rule's ports: jumps to the rule
-//! ingress/NAMESPACE/POLICY/N  the rule's peers: accepts
+//! ingress/ADDRESS             an isolated pod's chain: jumps to the chain of each of its policies, then drops
+//! ingress/NAMESPACE/POLICY    a policy's chain: jumps to the chain of each rule whose ports match
+//! ingress/NAMESPACE/POLICY/N  the chain of rule N: accepts packets from the rule's peers
 //! ```
 //!
 //! Egress works in the same way. Only the policies of this node's pods are compiled, and pods of other nodes appear

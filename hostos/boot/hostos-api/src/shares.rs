@@ -5,10 +5,10 @@
 //! does not understand.
 //!
 //! ```text
-//! workstation -> machine       Greet                      a file server has connected
-//! machine     -> workstation   Hello                      in reply, and when its program starts
-//! workstation -> machine       Mount                      all binds; in reply, and whenever they change
-//! machine     -> workstation   Mounted                    those that failed
+//! workstation -> machine       Greet     announces that a file server has connected
+//! machine     -> workstation   Hello     sent in reply to Greet, and when `hostos-directories` starts
+//! workstation -> machine       Mount     lists all bind mounts; sent in reply to Hello, and whenever they change
+//! machine     -> workstation   Mounted   lists the bind mounts that failed
 //! ```
 //!
 //! Either side may restart at any time. The machine's messages never contain a path, so the machine cannot request

@@ -1,11 +1,11 @@
 //! The signed index of a release source, and the rules by which a machine chooses a release from it.
 //!
 //! ```text
-//! stable.json          a Channel
-//! stable.json.sig      its ed25519 signatures in base64, one a line
-//! VERSION/FLAVOR/      a release; the channel has the digest of its manifest
-//! arm64/stable.json    the same for arm64, with its own signatures
-//! VERSION/FLAVOR-arm64/
+//! stable.json             the index, a `Channel`
+//! stable.json.sig         the index's ed25519 signatures in base64, one per line
+//! VERSION/FLAVOR/         a release; the index contains the digest of the release's manifest
+//! arm64/stable.json       the index for arm64, with its own signatures
+//! VERSION/FLAVOR-arm64/   a release for arm64
 //! ```
 //!
 //! Each architecture has its own index, because release 0.2.0 would install an entry of any architecture.

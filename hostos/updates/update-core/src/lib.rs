@@ -3,8 +3,8 @@
 //! ```text
 //! steady ─ a channel offers a release ─▶ pending ─ window, lock, drain, restart ─▶ on trial
 //!   ▲                                                                                │
-//!   ├───────────────────────── healthy: its slot becomes the good one ───────────────┤
-//!   └─ release rejected ◀───── unhealthy, or the loader has no try left ─────────────┘
+//!   ├───────────────────────── healthy: the new slot is marked as good ──────────────┤
+//!   └─ release rejected ◀───── unhealthy, or no boot attempts are left ──────────────┘
 //! ```
 //!
 //! `boot-disk` writes the slots; `hostos-update` observes the machine and acts.

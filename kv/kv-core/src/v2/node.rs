@@ -1,8 +1,12 @@
 //! The storage format and JSON representation of a node in the v2 tree.
 //!
 //! ```text
-//! flags u8 | expiry i64 (milliseconds since 1970, 0: none) | modified i64, if flagged | value
-//! flags: 1 directory, 2 by the way (not what was asked for), 4 has `modified`; the upper half is the action
+//! node    flags u8 | expiry i64 | modified i64 (optional) | value
+//! flags   0x01  the node is a directory
+//!         0x02  the write was a side effect of the request, such as the creation of a parent directory
+//!         0x04  `modified` is present
+//!         0xf0  the action (an `Operation`)
+//! expiry  milliseconds since 1970, or 0 if the node never expires
 //! ```
 //! A deletion is recorded with its flags only.
 

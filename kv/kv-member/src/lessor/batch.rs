@@ -2,8 +2,8 @@
 //! together in the next, because a call costs both members several times as much as a renewal.
 //!
 //! ```text
-//! request  0 u8 | id i64 ...     the first byte tells it from a single renewal, which is one id
-//! reply    ttl i64 ...           0: renew this one alone
+//! request   0 u8 | lease ID i64 ...   the extra first byte distinguishes a batch from a single renewal (just an ID)
+//! response  TTL i64 ...               one per lease; 0 means that the lease must be renewed separately
 //! ```
 //! Leaders of 0.2.0 and earlier reject a batch, and are then sent each renewal separately.
 

@@ -2,9 +2,10 @@
 //! caller uses the socket directly, so sending an entry to a follower wakes only the follower.
 //!
 //! ```text
-//! first     RKVLINE1 | cluster u64 | to u64 | from u64
-//! question  length u32 | kind u8 | payload
-//! answer    length u32 | outcome u8 (0 good, 1 refused, 2 nothing is answered on this line) | payload or sentence
+//! greeting  RKVLINE1 | cluster ID u64 | receiver ID u64 | sender ID u64     (sent once, when the line is opened)
+//! request   length u32 | kind u8 | payload
+//! response  length u32 | outcome u8 | payload or error message
+//! outcome   0: success, 1: the request was rejected, 2: the request failed and the server closes the line
 //! ```
 //! Lines are opened on demand on the peer port, and are reused. A line is closed after any error, because its next
 //! response would be unpredictable.

@@ -1,28 +1,30 @@
 //! Implements IPv4 and IPv6 container networking, including bridges, address allocation, the firewall and DNS.
 //!
 //! ```text
-//! ipam::pick_subnet(&sources, &used, ipv6)              -> Subnet          172.17/16 … then 192.168.0/20 …
-//! pool.allocate(endpoint_id, wanted)                    -> IpAddr          (Pool is plain serde state)
-//! bridge::ensure(&network); bridge::remove(&network)    the bridge: there, up, addressed; or gone
-//! Netns::create(path) / Netns::open(path)               a namespace pinned by a bind mount, lo up
-//! ns.connect(&endpoint, &network, default_routes)       veth, addresses, routes: two system calls
-//! Netns::remove(path)                                   after the container's end; its veth goes by itself
-//! Firewall::new().set_networks(networks)                one nft table a family, replaced atomically
-//! firewall.change(&closed, &opened)                     published ports and links, one by one
-//! load_host_firewall(&ruleset)                          the operator's rules, in tables of their own
-//! conntrack::forget(ipv6, is_stale)                     connections that would keep an old translation
-//! Monitor::new()?.changed().await; firewall.heal()      restores it after a flush from outside
-//! Ports::new().reserve(protocol, ips, range)            holds the host port against other programs
-//! ports.relay(protocol, ip, port, target)               serves clients that the firewall cannot redirect
-//! Overlay::create(path, settings)?.update(&topology)    a network across machines, with its load balancer
-//! Underlay::ensure(path, port)?.set_peers(own, &peers)  WireGuard, below the overlays that are encrypted
-//! SenderFilter::install()                               which hosts may send into overlays
-//! PrivateLink::guard(subnet)                            no neighbour is forwarded into it
-//! PodNetwork::open(dir, exec_root)?.attach(&pod, &ns)   Kubernetes pods, on a bridge or through CNI plugins
-//! Installed::new(name).apply(table)                     a table of the caller's own rules
-//! DnsServer::start(&ns, Arc<dyn Names>)                 127.0.0.11:53 inside the namespace
-//! DnsServer::intercept(addresses, Arc<dyn Names>)       the host's name server, for the host and its containers
-//! files::{hosts, hostname, Resolver}                    contents of the three files
+//! ipam::pick_subnet(&sources, &used, ipv6)              picks a free subnet: 172.17/16 …, then 192.168.0/20 …
+//! pool.allocate(endpoint_id, wanted)                    allocates an address; a `Pool` is plain serializable data
+//! bridge::ensure(&network)                              ensures that the bridge exists, is up and has its addresses
+//! bridge::remove(&network)                              deletes the bridge
+//! Netns::create(path)                                   creates a namespace, pinned by a bind mount, with `lo` up
+//! Netns::open(path)                                     opens an existing namespace
+//! ns.connect(&endpoint, &network, default_routes)       adds a veth pair, addresses and routes in two netlink batches
+//! Netns::remove(path)                                   unpins it after the container exits; Linux deletes the veth
+//! Firewall::new().set_networks(networks)                atomically replaces one nftables table per address family
+//! firewall.change(&closed, &opened)                     removes and adds individual published ports and links
+//! load_host_firewall(&ruleset)                          loads the operator's rules into separate tables
+//! conntrack::forget(ipv6, is_stale)                     deletes UDP conntrack entries with a stale NAT translation
+//! Monitor::new()?.changed().await; firewall.heal()      restores the firewall after another program has flushed it
+//! Ports::new().reserve(protocol, ips, range)            reserves a host port, so that no other program can bind it
+//! ports.relay(protocol, ip, port, target)               proxies the traffic that the firewall cannot redirect
+//! Overlay::create(path, settings)?.update(&topology)    creates a network across machines, with its load balancer
+//! Underlay::ensure(path, port)?.set_peers(own, &peers)  sets up the WireGuard device that carries encrypted overlays
+//! SenderFilter::install(&filter)                        restricts which hosts may send packets into overlays
+//! PrivateLink::guard(subnet)                            stops neighbouring hosts from routing into the subnet
+//! PodNetwork::open(dir, exec_root)?.attach(&pod, &ns)   connects a Kubernetes pod through a bridge or CNI plugins
+//! Installed::new(name).apply(table)                     installs an nftables table with the caller's own rules
+//! DnsServer::start(&ns, Arc<dyn Names>)                 serves DNS on 127.0.0.11:53 inside the namespace
+//! DnsServer::intercept(addresses, Arc<dyn Names>)       intercepts host and container queries to the host's DNS server
+//! files::{hosts, hostname, Resolver}                    render /etc/hosts, /etc/hostname and /etc/resolv.conf
 //! ```
 //!
 //! Except for [`pods`], this module has no state: `engined` stores the values of [`model`] and passes them in. All

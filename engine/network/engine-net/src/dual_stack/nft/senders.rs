@@ -1,12 +1,13 @@
 //! Restricts which hosts may send VXLAN packets into this host's overlays. VXLAN itself accepts packets from any host.
 //!
 //! ```text
-//! input:   udp dport PORT jump vxlan
-//! vxlan:   a node or a trusted subnet  accept
-//!          one of our VNIs             jump refuse
-//!          any other VNI               accept
-//!          drop
-//! refuse:  note the sender, drop
+//! chain    match                               action
+//! input    udp dport PORT                      jump vxlan
+//! vxlan    from a node or a trusted subnet     accept
+//!          the VNI of an overlay on this host  jump refuse
+//!          any other VNI                       accept
+//!          too short to contain a VNI          drop
+//! refuse   any packet                          record the source address, then drop
 //! ```
 //!
 //! Every expression and set type used here is part of the module `nf_tables` itself.
