@@ -16,8 +16,6 @@ pub(crate) struct Planned {
     pub(crate) kind: JobKind,
     /// Whether the request fails without this job.
     matters: bool,
-    /// Whether this job stops a unit because of a conflict with another unit.
-    conflict: bool,
 }
 
 /// The jobs for one request.
@@ -26,6 +24,8 @@ pub(crate) struct Transaction<'a> {
     planned: BTreeMap<UnitId, Vec<Planned>>,
     anchor: UnitId,
     mode: JobMode,
+    /// The units that are stopped instead of started, because they conflict with a unit that takes precedence.
+    displaced: BTreeSet<UnitId>,
     /// Log messages about problems that planning ignored.
     pub(crate) notes: Vec<String>,
 }
@@ -66,8 +66,16 @@ impl<'a> Transaction<'a> {
                 "Operation refused, unit may not be isolated.".into(),
             ));
         }
-        let mut this = Self { units, planned: BTreeMap::new(), anchor, mode, notes: Vec::new() };
-        this.add(kind, anchor, true, false)?;
+        let displaced = BTreeSet::new();
+        let mut this = Self { units, planned: BTreeMap::new(), anchor, mode, displaced, notes: Vec::new() };
+        this.add(kind, anchor, true)?;
+        // Planning again also drops the jobs that only the displaced unit pulled in.
+        while let Some(id) = this.next_displaced() {
+            this.displaced.insert(id);
+            this.planned.clear();
+            this.notes.clear();
+            this.add(kind, anchor, true)?;
+        }
         if mode == JobMode::Isolate {
             this.stop_the_rest();
         }
@@ -97,8 +105,9 @@ impl<'a> Transaction<'a> {
         }
     }
 
-    fn add(&mut self, kind: JobKind, id: UnitId, matters: bool, conflict: bool) -> Result<(), WireError> {
+    fn add(&mut self, kind: JobKind, id: UnitId, matters: bool) -> Result<(), WireError> {
         let Some(kind) = self.collapse(kind, id) else { return Ok(()) };
+        let kind = if self.displaced.contains(&id) { JobKind::Stop } else { kind };
         let unit = self.unit(id);
         // A restart of what is masked or gone still stops it.
         let only_starts = matches!(kind, JobKind::Start | JobKind::VerifyActive)
@@ -110,13 +119,12 @@ impl<'a> Transaction<'a> {
         }
         let jobs = self.planned.entry(id).or_default();
         if let Some(known) = jobs.iter_mut().find(|job| job.kind == kind) {
-            known.conflict &= conflict;
             if known.matters || !matters {
                 return Ok(());
             }
             known.matters = true;
         } else {
-            jobs.push(Planned { kind, matters, conflict });
+            jobs.push(Planned { kind, matters });
         }
         if self.mode == JobMode::IgnoreDependencies {
             return Ok(());
@@ -130,7 +138,7 @@ impl<'a> Transaction<'a> {
             }
             JobKind::Reload => {
                 for other in self.unit(id).related(Relation::PropagatesReloadTo) {
-                    self.try_add(JobKind::Reload, other, false);
+                    self.try_add(JobKind::Reload, other);
                 }
                 Ok(())
             }
@@ -139,8 +147,8 @@ impl<'a> Transaction<'a> {
     }
 
     /// Adds an optional job.
-    fn try_add(&mut self, kind: JobKind, id: UnitId, conflict: bool) {
-        if let Err(error) = self.add(kind, id, false, conflict) {
+    fn try_add(&mut self, kind: JobKind, id: UnitId) {
+        if let Err(error) = self.add(kind, id, false) {
             self.notes.push(format!("cannot add dependency job, ignoring: {}", error.message));
         }
     }
@@ -149,22 +157,22 @@ impl<'a> Transaction<'a> {
         let unit = self.unit(id);
         for relation in [Relation::Requires, Relation::BindsTo] {
             for other in unit.related(relation) {
-                self.add(JobKind::Start, other, matters, false)?;
+                self.add(JobKind::Start, other, matters)?;
             }
         }
         for relation in [Relation::Wants, Relation::Upholds] {
             for other in unit.related(relation) {
-                self.try_add(JobKind::Start, other, false);
+                self.try_add(JobKind::Start, other);
             }
         }
         for other in unit.related(Relation::Requisite) {
-            self.add(JobKind::VerifyActive, other, matters, false)?;
+            self.add(JobKind::VerifyActive, other, matters)?;
         }
         for other in unit.related(Relation::Conflicts) {
-            self.add(JobKind::Stop, other, matters, true)?;
+            self.add(JobKind::Stop, other, matters)?;
         }
         for other in unit.related(Relation::ConflictedBy) {
-            self.try_add(JobKind::Stop, other, false);
+            self.try_add(JobKind::Stop, other);
         }
         Ok(())
     }
@@ -175,15 +183,36 @@ impl<'a> Transaction<'a> {
         for relation in [Relation::RequiredBy, Relation::RequisiteOf, Relation::BoundBy, Relation::ConsistsOf]
         {
             for other in unit.related(relation) {
-                self.add(kind, other, matters, false)?;
+                self.add(kind, other, matters)?;
             }
         }
         if !restart {
             for other in unit.related(Relation::PropagatesStopTo) {
-                self.add(JobKind::Stop, other, matters, false)?;
+                self.add(JobKind::Stop, other, matters)?;
             }
         }
         Ok(())
+    }
+
+    /// Finds two conflicting units that would both start, and returns the unit that must give way. A required unit takes
+    /// precedence over an optional unit. If both are optional, the unit that declares `Conflicts=` takes precedence.
+    fn next_displaced(&self) -> Option<UnitId> {
+        let jobs = |id: UnitId| self.planned.get(&id).into_iter().flatten();
+        let starts = |id: &UnitId| jobs(*id).any(|job| matches!(job.kind, JobKind::Start | JobKind::Restart));
+        let is_required = |id: UnitId| jobs(id).any(|job| job.matters && job.kind != JobKind::Stop);
+        let mut winner_by_loser = BTreeMap::new();
+        for declaring in self.planned.keys().copied().filter(starts) {
+            for named in self.unit(declaring).related(Relation::Conflicts).filter(starts) {
+                if !is_required(named) {
+                    winner_by_loser.insert(named, declaring);
+                } else if !is_required(declaring) {
+                    winner_by_loser.insert(declaring, named);
+                }
+            }
+        }
+        // A unit that loses another conflict displaces nothing, unless the conflicts form a cycle.
+        let decided = winner_by_loser.iter().find(|(_, winner)| !winner_by_loser.contains_key(winner));
+        decided.or(winner_by_loser.first_key_value()).map(|(loser, _)| *loser)
     }
 
     fn stop_the_rest(&mut self) {
@@ -195,7 +224,7 @@ impl<'a> Transaction<'a> {
             let keep = unit.config.ignore_on_isolate || crate::builtin::is_perpetual(unit.name.as_str());
             let kept_kind = matches!(unit.kind(), unit_file::UnitKind::Slice | unit_file::UnitKind::Scope);
             if !wanted.contains(&id) && !idle && !keep && !kept_kind {
-                self.try_add(JobKind::Stop, id, false);
+                self.try_add(JobKind::Stop, id);
             }
         }
     }
@@ -278,11 +307,7 @@ impl<'a> Transaction<'a> {
                 self.planned.get(&id).and_then(|jobs| jobs.first().copied().zip(jobs.get(1).copied()))
             {
                 let merged = match merge_kinds(a.kind, b.kind) {
-                    Some(kind) => Some(Planned {
-                        kind,
-                        matters: a.matters || b.matters,
-                        conflict: a.conflict && b.conflict,
-                    }),
+                    Some(kind) => Some(Planned { kind, matters: a.matters || b.matters }),
                     None => self.choose(a, b),
                 };
                 let Some(merged) = merged else {
@@ -301,17 +326,13 @@ impl<'a> Transaction<'a> {
         Ok(())
     }
 
-    /// Chooses between two contradicting jobs. A required job wins. If both are optional, the stop job wins unless it
-    /// was added only because of a conflict.
+    /// Chooses between two contradicting jobs. A required job wins. If both are optional, the stop job wins.
     fn choose(&self, a: Planned, b: Planned) -> Option<Planned> {
         match (a.matters, b.matters) {
             (true, false) => Some(a),
             (false, true) => Some(b),
             (true, true) => None,
-            (false, false) => {
-                let (stop, other) = if a.kind == JobKind::Stop { (a, b) } else { (b, a) };
-                Some(if stop.conflict { other } else { stop })
-            }
+            (false, false) => Some(if a.kind == JobKind::Stop { a } else { b }),
         }
     }
 }

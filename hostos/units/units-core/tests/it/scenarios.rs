@@ -190,3 +190,33 @@ fn a_timer_follows_a_clock_that_is_set_back() {
         assert_eq!(simulation.read(Path::new("/log")).lines().count(), runs, "{setting}");
     }
 }
+
+/// Starts a target that wants three services with these dependencies, and returns which of them run.
+fn wanted_services_that_run(dependencies: [&str; 3]) -> [bool; 3] {
+    let names = ["a.service", "b.service", "c.service"];
+    let mut units = vec![("all.target", format!("[Unit]\nWants={}", names.join(" ")))];
+    for (name, dependency) in names.into_iter().zip(dependencies) {
+        units.push((name, format!("[Unit]\n{dependency}\n{STUBBORN}")));
+    }
+    let mut simulation = Simulation::new(&units);
+    assert_eq!(simulation.systemctl(&["start", "all.target"]), 0);
+    names.map(|name| simulation.property(name, "SubState") == "running")
+}
+
+#[test]
+fn one_of_two_wanted_units_starts_if_each_conflicts_with_the_other() {
+    let [a, b, _] = wanted_services_that_run(["Conflicts=b.service", "Conflicts=a.service", ""]);
+    assert_ne!(a, b);
+}
+
+#[test]
+fn a_unit_that_loses_a_conflict_displaces_no_other_unit() {
+    let running = wanted_services_that_run(["", "Conflicts=a.service", "Conflicts=b.service"]);
+    assert_eq!(running, [true, false, true]);
+}
+
+#[test]
+fn a_unit_does_not_start_if_its_requirement_loses_a_conflict() {
+    let running = wanted_services_that_run(["Conflicts=b.service", "", "Requires=b.service"]);
+    assert_eq!(running, [true, false, false]);
+}
