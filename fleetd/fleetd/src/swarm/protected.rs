@@ -5,7 +5,7 @@
 //! is refused.
 
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -26,6 +26,14 @@ use crate::access::{docker, kubernetes};
 use crate::api::peer::PeerRequest;
 
 const TASK_LABEL: &str = "com.docker.swarm.task.id";
+/// The unit directories that only systemd has. Our supervisor does not read them.
+const SYSTEMD_UNIT_DIRS: [&str; 5] = [
+    "/etc/systemd/system.attached",
+    "/run/systemd/system.attached",
+    "/run/systemd/transient",
+    "/run/systemd/generator.early",
+    "/run/systemd/generator.late",
+];
 const ENGINE_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl Node {
@@ -108,10 +116,12 @@ async fn query(membership: Arc<Membership>, url: String) -> Result<Protected> {
     Ok(serde_json::from_slice(&body)?)
 }
 
-/// Returns the images of the units in every directory below `root` from which the supervisor loads units.
+/// Returns the images of the units in every directory below `root` from which our supervisor or systemd loads units.
 fn images_of_units(root: &Path) -> Protected {
     let mut protected = Protected::default();
-    for directory in units_core::Options::system().unit_dirs {
+    let mut directories = units_core::Options::system().unit_dirs;
+    directories.extend(SYSTEMD_UNIT_DIRS.map(PathBuf::from));
+    for directory in directories {
         let relative = directory.strip_prefix("/").unwrap_or(&directory);
         add_units(&root.join(relative), &mut protected);
     }
@@ -124,7 +134,7 @@ fn add_units(directory: &Path, protected: &mut Protected) {
     for path in fs::read_dir(directory).into_iter().flatten().flatten().map(|entry| entry.path()) {
         match path.extension().and_then(|it| it.to_str()) {
             Some("d") if !path.is_symlink() => add_units(&path, protected),
-            Some("service" | "conf") if path.is_file() => {
+            Some("service" | "socket" | "conf") if path.is_file() => {
                 protected.add_unit(&String::from_utf8_lossy(&fs::read(&path).unwrap_or_default()));
             }
             _ => {}
@@ -138,13 +148,23 @@ mod tests {
 
     #[test]
     fn a_unit_protects_its_image_wherever_it_is_installed() {
-        for prefix in ["etc", "run", "usr/local/lib", "usr/lib", "lib"] {
+        for file in [
+            "etc/systemd/system/a.service",
+            "etc/systemd/system/a.service.d/b.conf",
+            "etc/systemd/system/a.socket",
+            "run/systemd/system/a.service",
+            "run/systemd/transient/a.service",
+            "run/systemd/generator.late/a.service",
+            "usr/local/lib/systemd/system/a.service",
+            "usr/lib/systemd/system/a.service",
+            "lib/systemd/system/a.service",
+        ] {
             let root = tempfile::tempdir().unwrap();
-            let directory = root.path().join(prefix).join("systemd/system");
-            fs::create_dir_all(&directory).unwrap();
-            fs::write(directory.join("a.service"), "[Service]\nExecStart=docker run agent\n").unwrap();
+            let path = root.path().join(file);
+            fs::create_dir_all(path.parent().unwrap()).unwrap();
+            fs::write(path, "ExecStartPre=docker run agent\n").unwrap();
             let protected = images_of_units(root.path());
-            assert!(protected.check("agent").is_err(), "{prefix}");
+            assert!(protected.check("agent").is_err(), "{file}");
             assert_eq!(protected.check("shop"), Ok(()));
         }
     }
