@@ -1,7 +1,13 @@
 //! Tests support for docker-machine's driver plugins.
 
+use std::fs;
+use std::path::Path;
+
+use hostos_api::manifest::{MANIFEST_FILE, Manifest, ReleaseFile, SIGNATURE_FILE};
+use install_api::takeover::{DRIVERS_FILE, IMAGE_FEATURE};
 use machine_driver_external::gob::Value;
 use machine_testbed::{Plugin, write_program};
+use sha2::{Digest as _, Sha256};
 
 use super::Home;
 
@@ -106,4 +112,28 @@ fn a_server_that_a_crashed_plugin_never_reported_is_not_forgotten() {
     }
     home.ok("gc --forget -y");
     assert_eq!(home.ok("gc -n") + &home.ok("ls -q"), "");
+}
+
+/// A plugin may provide an existing server, whose data `--hostos` would erase.
+#[test]
+fn hostos_needs_confirmation_before_a_plugin_provides_a_server() {
+    let (mut home, plugin) = with_plugin();
+    write_takeover_image(&home.path("image"));
+    home.variables.push(("RMACHINE_IMAGE", home.path("image").display().to_string()));
+    home.fails("create -d demo --hostos web", 3, "erases the system disk of the server that `demo` provides");
+    assert!(!plugin.account().calls.contains(&"Create".to_owned()));
+    home.fails("create -d demo --hostos --yes --s fail web", 1, "demo: Create: fail");
+}
+
+/// Writes an image that passes the checks of `--hostos`, but cannot boot.
+fn write_takeover_image(dir: &Path) {
+    boot_disk::testing::release(dir, "1.0.0").unwrap();
+    let mut manifest: Manifest = serde_json::from_slice(&fs::read(dir.join(MANIFEST_FILE)).unwrap()).unwrap();
+    let drivers = "{}";
+    let file = ReleaseFile { sha256: hex::encode(Sha256::digest(drivers)), size: drivers.len() as u64 };
+    manifest.files.insert(DRIVERS_FILE.to_owned(), file);
+    manifest.features.push(IMAGE_FEATURE.to_owned());
+    fs::write(dir.join(DRIVERS_FILE), drivers).unwrap();
+    fs::write(dir.join(MANIFEST_FILE), serde_json::to_vec(&manifest).unwrap()).unwrap();
+    fs::write(dir.join(SIGNATURE_FILE), "signature").unwrap();
 }
