@@ -42,7 +42,8 @@ pub struct Interruption {
 }
 
 impl Client {
-    /// Returns the longest interruption among the watches of this client and its clones, if there is one now.
+    /// Returns the longest ongoing interruption among the watches of this client and its clones. Returns `None` if no
+    /// watch is interrupted.
     #[must_use]
     pub fn lag(&self) -> Option<Lag> {
         let current = self.interruptions().current.borrow();
@@ -59,8 +60,8 @@ impl Client {
         self.interruptions().ended.subscribe()
     }
 
-    /// Records an interruption, for a caller whose watch has ended and is not yet restarted. A [`crate::Watcher`] does
-    /// this itself while it reconnects.
+    /// Records that a watch is interrupted. Call this when a watch has ended and has not been restarted yet. A
+    /// [`crate::Watcher`] records its own interruptions while it reconnects.
     #[must_use]
     pub fn interruption(&self, error: &dyn std::error::Error) -> Interruption {
         let mut id = 0;

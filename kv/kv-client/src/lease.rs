@@ -190,8 +190,8 @@ impl Drop for LeaseKeeper {
 /// Returns the time of the next renewal, which is the first multiple of `pause` after the `last` renewal. Both times
 /// count from the client's creation.
 ///
-/// Rounding to a multiple makes all of a client's leases with the same TTL renew together, so the client and the
-/// members wake up only once for them.
+/// Because of this rounding, a client renews all leases with the same TTL together. The client and the members then
+/// wake up only once for those leases.
 fn next_renewal(last: Duration, pause: Duration) -> Duration {
     let since_multiple = last.as_nanos().checked_rem(pause.as_nanos()).unwrap_or_default();
     last + pause - Duration::from_nanos(since_multiple as u64)

@@ -11,7 +11,7 @@ use tonic::Status;
 
 use crate::{Client, Result, client::Kind, connect::Channel};
 
-/// The errors that a new token may resolve. A call that fails with one of them had no effect.
+/// The errors that a new token may resolve. If a call fails with one of these errors, the call had no effect.
 pub(crate) const STALE_TOKEN: [ErrorKind; 3] =
     [ErrorKind::UserEmpty, ErrorKind::InvalidAuthToken, ErrorKind::AuthOldRevision];
 
@@ -53,8 +53,9 @@ impl Client {
         self.call(Kind::Read, log_in).await
     }
 
-    /// Logs in like [`Client::log_in`], and makes this client and its clones use the token and log in again when it
-    /// expires. The password is kept even if the login fails, since authentication may be turned on later.
+    /// Logs in like [`Client::log_in`], and stays logged in. This client and its clones use the token, and log in again
+    /// when the token expires. The password is kept even if the login fails, since authentication may be turned on
+    /// later.
     pub async fn stay_logged_in(&self, user: &str, password: &str) -> Result<HeaderValue> {
         let request = AuthenticateRequest { name: user.to_owned(), password: password.to_owned() };
         let login = self.channel().login;

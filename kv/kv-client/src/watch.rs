@@ -135,7 +135,8 @@ impl Client {
         self.start_watch(Position { options, ..Position::default() }, None).await
     }
 
-    /// Reads the range as it was before the start revision (now, if that is 0), and watches it from there.
+    /// Reads the range as it was just before the start revision, and watches it from there. If the start revision is 0,
+    /// reads the range's current contents.
     ///
     /// Applying the events to the initial pairs always yields the store's contents. Each reconnect verifies this by
     /// reading the range again. The watch ends if the store was restored, even if its revision has since caught up.

@@ -109,8 +109,8 @@ impl CertRules {
         Ok(Self { rules: rules.into() })
     }
 
-    /// Returns the restrictions on a certificate's holder, or `None` if there are none. They come from these rules and,
-    /// for an application certificate, from the key prefix in the certificate.
+    /// Returns the restrictions on a certificate's holder, or `None` if there are none. The restrictions come from
+    /// these rules. An application is also restricted to the key prefix in its certificate.
     pub fn restrict(&self, certificate: &CertificateDer<'_>) -> Option<Restrictions> {
         let application = net_tls::Application::of(certificate).map(|it| Arc::new(Scope::new(it.prefix)));
         if self.rules.is_empty() && application.is_none() {

@@ -386,7 +386,8 @@ fn check_self(
     Err(ConfigError::urls_differ(name, named, ours))
 }
 
-/// Returns whether two URLs differ only in their hosts, of which at least one is a name.
+/// Returns whether two URLs may lead to the same address. They must differ only in their hosts, and at least one host
+/// must be a name rather than an IP address.
 fn may_be_aliases(a: &str, b: &str) -> bool {
     let same_scheme = a.starts_with("http") && a.split(':').next() == b.split(':').next();
     let same_port = a.rsplit(':').next() == b.rsplit(':').next();
@@ -402,9 +403,9 @@ pub async fn is_same_address(a: &str, b: &str) -> bool {
     a.iter().any(|address| b.contains(address))
 }
 
-/// Changes `0.0.0.0` listen URLs to `[::]` if an IPv6 URL is advertised and no listen URL uses IPv6. etcd always
-/// listens on IPv6 too for `0.0.0.0`. We do so only in this case, so that upgrading a member does not unexpectedly
-/// expose it on IPv6.
+/// Changes `0.0.0.0` listen URLs to `[::]` if an IPv6 URL is advertised and no listen URL uses IPv6. For etcd,
+/// `0.0.0.0` always includes IPv6. We include IPv6 only under this condition, so that upgrading a member does not
+/// unexpectedly expose it on IPv6.
 fn listen_on_advertised_ipv6(listen: &mut [String], advertised: &[String]) {
     let is_ipv6 = |url: &String| url.contains("://[");
     if advertised.iter().any(is_ipv6) && !listen.iter().any(is_ipv6) {

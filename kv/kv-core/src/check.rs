@@ -109,8 +109,8 @@ pub fn check_txn(txn: &TxnRequest, max_ops: usize) -> Result<(), ErrorKind> {
     Ok(())
 }
 
-/// Checks the number of operations in a transaction, and validates each operation. A nested transaction may use only
-/// what its parent leaves of `max_ops`, so nesting cannot get around the limit.
+/// Checks the number of operations in a transaction, and validates each operation. A nested transaction shares the
+/// `max_ops` limit with its parent, so nesting cannot get around the limit.
 fn check_shape(txn: &TxnRequest, max_ops: usize) -> Result<(), ErrorKind> {
     let largest = txn.compare.len().max(txn.success.len()).max(txn.failure.len());
     let left = max_ops.checked_sub(largest).ok_or(ErrorKind::TooManyOps)?;

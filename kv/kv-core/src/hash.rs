@@ -30,8 +30,8 @@ impl View {
         Ok((hasher.finalize(), revision))
     }
 
-    /// Returns whether a record survives compaction. It does if it is newer than the compacted revision, or if it was
-    /// its key's live version at that revision.
+    /// Returns whether a record survives compaction. Records newer than the compacted revision survive. So does the
+    /// version of each key that was live at the compacted revision.
     pub(crate) fn is_kept(&self, record: &Record) -> io::Result<bool> {
         let at = record.generation.at;
         if at.main > self.compacted {

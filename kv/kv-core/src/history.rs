@@ -74,7 +74,8 @@ impl View {
         self.changes_within(first, enough, usize::MAX)
     }
 
-    /// Reads changes like [`View::changes`], but also stops after the revision that reaches `max_bytes`.
+    /// Reads changes like [`View::changes`], but with a size limit too. Once the changes total `max_bytes`, reading
+    /// stops at the end of that revision.
     ///
     /// # Errors
     /// Fails if the storage fails.

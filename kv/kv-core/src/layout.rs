@@ -283,8 +283,8 @@ pub(crate) fn old_prefix(space: Space, key: &[u8]) -> BytesMut {
     out
 }
 
-/// Returns the storage key at which this key's entries begin in the table of superseded versions. The entries of all
-/// greater keys follow them.
+/// Returns the position (a storage key) in the table of superseded versions where the entries for `key` begin. The
+/// entries for all greater keys come later in the table.
 pub(crate) fn old_start(space: Space, key: &[u8]) -> BytesMut {
     let mut out = BytesMut::with_capacity(key.len() + 4 + At::SIZE);
     put_old_start(&mut out, space, key);

@@ -101,7 +101,8 @@ impl View {
         Ok(count)
     }
 
-    /// Visits the generation of every key of the range that was alive at `revision`, in key order.
+    /// Visits, in key order, each key in the range that existed at `revision`. `visit` receives the key and its
+    /// generation at that revision.
     pub(crate) fn each_generation(
         &self,
         space: Space,

@@ -31,8 +31,8 @@ impl ClosedKeys {
         Self { closed, open }
     }
 
-    /// Returns the name of the first closed range that denies access to any part of `wanted`. Parts that the exceptions
-    /// cover are not denied.
+    /// Returns the name of the first closed range that denies access to any part of `wanted`. A closed range does not
+    /// deny the keys that are listed as exceptions in `open`.
     fn closes(&self, wanted: &KeyRange) -> Option<&str> {
         let closes =
             |closed: &KeyRange| common(closed, wanted).is_some_and(|part| !covers(self.open.iter(), &part));
@@ -62,8 +62,8 @@ impl Restriction {
     }
 
     /// Checks that a range overlaps none of the closed prefixes that the store declares. A write to the declarations
-    /// themselves is always denied. Any other access within the rules' exceptions is allowed without reading the store.
-    /// Those exceptions are the ranges that a machine's daemons write to.
+    /// themselves is always denied. Otherwise, if the rules list the range as an exception (`open`), access is allowed
+    /// without reading the store. A machine's daemons write to those open ranges.
     ///
     /// `known` caches the closed prefixes for further checks in the same request, such as one check for each key of a
     /// lease.

@@ -246,7 +246,8 @@ fn put_new(
     node
 }
 
-/// Updates an existing node, and returns the node as the response shows it. A directory keeps its index.
+/// Updates an existing node, and returns the node to show in the response. For a directory, the stored modification
+/// index does not change.
 fn rewrite(
     state: &mut State,
     node: &Node,

@@ -1,7 +1,7 @@
 //! A consistent, read-only view of the state at one revision.
 //!
-//! A view is created only when a reader needs one. Views share their data with the state, so each write must copy the
-//! data that it changes while a view exists.
+//! A view is created only when a reader needs one. Views share their data with the state, so while a view exists, each
+//! write must copy any data that it changes.
 
 use std::{io, ops::Bound, sync::Arc};
 

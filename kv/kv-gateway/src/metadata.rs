@@ -61,8 +61,8 @@ impl Metadata {
     }
 }
 
-/// Reads a token from the WebSocket protocols `Bearer, TOKEN` or the cookie `token`, because a web page cannot set
-/// headers on a WebSocket.
+/// Reads a browser's token from the WebSocket protocol list (`Bearer, TOKEN`), or else from the cookie `token`. These
+/// alternatives exist because a web page cannot set headers on a WebSocket.
 fn browser_token(headers: &HeaderMap) -> Option<HeaderValue> {
     let text = |name| headers.get(name).and_then(|value: &HeaderValue| value.to_str().ok());
     let protocol = text(SEC_WEBSOCKET_PROTOCOL).and_then(|names| names.strip_prefix("Bearer,"));

@@ -31,8 +31,8 @@ pub(super) fn is_handshake(request: &Request<Incoming>) -> bool {
         && request.headers().contains_key(header::SEC_WEBSOCKET_KEY)
 }
 
-/// Answers a WebSocket handshake. `call` then receives the text that the client sends, in frames of at most
-/// `max_bytes`.
+/// Answers a WebSocket handshake, and then passes the client's text to `call` as a stream. Each frame from the client
+/// is limited to `max_bytes`.
 pub(super) fn accept<F: Future<Output = Response<Body>> + Send>(
     mut request: Request<Incoming>,
     max_bytes: usize,

@@ -16,9 +16,9 @@ pub fn allowed_origin(headers: &HeaderMap, cors: &Option<Allowed>) -> Option<Hea
     }
 }
 
-/// Returns whether a request may open a WebSocket. It may if it comes from this site or an allowed origin, or if it has
-/// no `Origin` header, which means that the client is not a browser. The server must check this, because browsers do
-/// not apply CORS to WebSockets.
+/// Returns whether a request may open a WebSocket. Requests from this site or from an allowed origin are accepted. So
+/// are requests without an `Origin` header, since they do not come from a browser. The server must check this, because
+/// browsers do not apply CORS to WebSockets.
 pub fn may_connect(headers: &HeaderMap, cors: &Option<Allowed>) -> bool {
     let Some(origin) = headers.get(header::ORIGIN) else { return true };
     let site = origin

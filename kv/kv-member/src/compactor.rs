@@ -57,8 +57,8 @@ pub(crate) async fn run(core: Arc<Core>) {
     }
 }
 
-/// Samples of the newest revision over time. Followers take samples too. Otherwise a cluster whose leader changes more
-/// often than the retention period would never compact.
+/// Samples of the newest revision over time. Followers take samples too. Otherwise the cluster would never compact if
+/// no leader lasted a whole retention period.
 struct Marks {
     revisions: VecDeque<(Instant, i64)>,
 }

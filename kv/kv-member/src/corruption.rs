@@ -45,8 +45,8 @@ pub async fn respond(core: &Core, query: Option<&str>) -> Response<Body> {
     reply(StatusCode::OK, "application/json", serde_json::to_vec(&digest).unwrap_or_default())
 }
 
-/// Returns the members that are likely to be corrupt, which are normally those whose hash differs from this member's.
-/// If some members differ and none agrees with this member, returns this member instead.
+/// Returns the members that are likely to be corrupt. Normally, a member is suspect if its hash differs from the local
+/// hash. But if some members differ and none confirms the local hash, the local member is the only suspect.
 pub async fn suspects(config: &Config, view: View, own_id: u64) -> Vec<u64> {
     let revision = view.revision();
     let members = view.members().unwrap_or_default();

@@ -47,8 +47,8 @@ const PIECE_BYTES: usize = 8 << 20;
 const FEW_VERSIONS: usize = 256;
 /// The maximum number of events that all synced watches together receive from one batch of changes.
 const MAX_EVENTS: usize = 50_000;
-/// The time after which an iteration of the hub stops sending history to watches that are behind, provided that at
-/// least one of them has made progress.
+/// How long one iteration of the hub may spend sending history to lagging watches. The limit applies only once at least
+/// one of those watches has made progress.
 const FEED_TURN: Duration = Duration::from_millis(5);
 /// The pause after a round in which a lagging watch made progress.
 const FEED_PAUSE: Duration = Duration::from_millis(1);

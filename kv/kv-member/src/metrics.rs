@@ -38,8 +38,8 @@ pub struct Metrics {
     leaders: AtomicU64,
     /// The time at which a slow request was last logged, in seconds since 1970.
     warned: AtomicU64,
-    /// The counts of failed linearizable reads: those that timed out before a quorum confirmed the leader, and those
-    /// that failed at once.
+    /// Two counts of failed linearizable reads. The first counts reads that timed out before a quorum confirmed the
+    /// leader. The second counts reads that failed at once.
     reads: [AtomicU64; 2],
     pub(crate) defrags: Activity,
     pub(crate) hashes: Activity,

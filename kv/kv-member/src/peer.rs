@@ -86,7 +86,8 @@ impl Wire {
         }
     }
 
-    /// Sets a JSON file with additional peer URLs by member ID, which are tried for unreachable members.
+    /// Sets the hints file, a JSON file that maps member IDs to additional peer URLs. A member's hinted URL is tried
+    /// when the member is unreachable.
     #[must_use]
     pub fn with_hints(self, file: PathBuf) -> Self {
         Self { hints: Hints::in_file(file), ..self }
@@ -383,8 +384,8 @@ impl PeerService {
         next?.ok_or_else(|| Status::invalid_argument("the stream broke off"))
     }
 
-    /// Handles a peer's call. The outer error means that the call is not for this member, and the inner error that the
-    /// call failed.
+    /// Handles a peer's call. An outer error means that the call was rejected, for example because it is meant for
+    /// another member. An inner error means that the call was accepted but failed.
     async fn answer(
         &self,
         parties: Parties,

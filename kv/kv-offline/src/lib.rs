@@ -21,7 +21,7 @@ pub use copy::{CopyError, StateCopy};
 /// Version of the layout on disk, kept in `member/format`.
 pub const FORMAT: u32 = 1;
 
-/// Returns the format of a data directory, if this release does not know it.
+/// Checks whether this release knows a data directory's format. Returns `None` if so, and the unknown format otherwise.
 ///
 /// # Errors
 /// Fails with `NotFound` if the directory holds no member's data.

@@ -21,7 +21,8 @@ pub const OF_ETCDCTL: &str = "member.etcd";
 const MARK: &str = "imported-by";
 const IDENTITY: &str = "member/identity.json";
 
-/// Creates an empty seed directory, which is also reachable at the path `restored`, where earlier releases look for it.
+/// Creates an empty seed directory, which will hold restored data. Earlier releases look for the seed at the path
+/// `restored`, so the directory is reachable there too.
 ///
 /// # Errors
 /// Fails if writing to the disk fails.

@@ -252,9 +252,10 @@ pub(crate) async fn propose(node: &Node, op: Op) -> Result<Reply, ErrorKind> {
     reply.await.unwrap_or(Err(ErrorKind::Stopped))
 }
 
-/// Waits until another member is the leader, and forwards to it an operation that this member has no disk space for.
-/// The operation bypasses the queue, because the queue would append it locally if this member won an election
-/// meanwhile. If this member regains enough space while it waits, the operation is proposed normally.
+/// Proposes an operation when this member has no disk space for it. Waits until another member is the leader, and
+/// forwards the operation there. The operation bypasses the queue, because the queue would append it locally if this
+/// member won an election meanwhile. If this member regains enough space while it waits, the operation is proposed
+/// normally.
 pub(crate) async fn propose_via_peer(node: &Node, op: Op) -> Result<Reply, ErrorKind> {
     let deadline = Instant::now() + node.inner.options.request_timeout;
     while node.others_have_room() && Instant::now() < deadline {

@@ -57,8 +57,8 @@ impl Node {
     /// Returns whether this member is certainly the only leader. That is the case if a quorum acknowledged it less than
     /// an election timeout ago, so that no election can have started.
     ///
-    /// There is one exception: followers campaign sooner if the leader's port refuses connections. The port of a
-    /// running leader does that only behind a firewall.
+    /// There is one exception: followers campaign sooner if the leader's port refuses connections. While the leader is
+    /// running, only a firewall can cause such refusals.
     #[must_use]
     pub fn surely_leads(&self) -> bool {
         self.is_leader() && self.unconfirmed().is_some_and(|silence| silence < self.inner.options.election)

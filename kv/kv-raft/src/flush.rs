@@ -19,8 +19,8 @@ use crate::{Node, Pace};
 pub const KEPT_ENTRIES: u64 = 20_000;
 /// The minimum number of entries per purge, which keeps purges rare.
 pub(crate) const PURGE_STEP: u64 = 5_000;
-/// The size limit for retained entries, so that large entries that are already stored in the state cannot fill a small
-/// disk.
+/// The size limit for the log entries that are retained after the state has stored them. Without this limit, large
+/// entries could fill a small disk.
 pub(crate) const KEPT_BYTES: u64 = 128 << 20;
 
 /// The free space required to store the state, in addition to the size of the changes. An attempt that does not fit
@@ -124,8 +124,8 @@ pub(crate) async fn stop_if_fatal<T>(node: &Node, result: io::Result<T>) -> io::
 
 /// Returns whether the log's first entry has been purged.
 ///
-/// A cluster may have been bootstrapped from a snapshot, whose data is in no log entry. A new member must then receive
-/// a snapshot too, and Raft sends one only if the start of the log has been purged.
+/// This matters if the cluster was bootstrapped from a snapshot, because no log entry holds that snapshot's data. A new
+/// member must then receive a snapshot too, and Raft sends one only if the start of the log has been purged.
 pub(crate) fn starts_later(node: &Node) -> bool {
     node.inner.log.range().start > 1
 }

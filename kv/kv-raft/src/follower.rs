@@ -1,8 +1,8 @@
 //! Answers the leader's appends.
 //!
 //! openraft responds to an append, even a heartbeat, only after all earlier entries are synced. A slow disk would then
-//! delay reads and lease renewals too. This module therefore answers a heartbeat at once if an earlier response has
-//! already confirmed every entry that the heartbeat refers to.
+//! delay reads and lease renewals too. This module avoids that delay: if a heartbeat refers only to entries that this
+//! member has already confirmed, the heartbeat is answered at once.
 
 use std::{
     io,

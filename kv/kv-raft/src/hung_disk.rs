@@ -37,7 +37,8 @@ pub(crate) struct PendingEntry {
 }
 
 impl Node {
-    /// Returns how long a write of the log or the state has been waiting, if that is longer than a request may take.
+    /// Returns how long the oldest pending write to the log or the state has been waiting. Returns `None` unless that
+    /// wait exceeds the request timeout.
     #[must_use]
     pub fn disk_hung_for(&self) -> Option<Duration> {
         let writes = [&self.inner.log_writes.current, &self.inner.machine.shared.current_store];

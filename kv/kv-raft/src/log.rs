@@ -236,7 +236,8 @@ impl LogStore {
         self.cache().vote
     }
 
-    /// Atomically appends entries with the vote that they were written under, and waits until they are durable.
+    /// Appends entries and stores the vote under which they were written, in one atomic write. Waits until the write is
+    /// durable.
     pub(crate) async fn add_elected(
         &self,
         vote: Vote,

@@ -300,9 +300,9 @@ impl Node {
         Ok(self.view())
     }
 
-    /// Returns a view that may be behind the cluster. Just after a start, this method first waits for the member to
-    /// catch up. A crash makes a member forget that its last entries were committed, so the view could otherwise be
-    /// older than one served before the crash.
+    /// Returns a view that may be behind the cluster. Just after the member starts, this method first waits for it to
+    /// catch up, because a crash makes a member forget that its last entries were committed. Without the wait, a client
+    /// could see older data than it saw before the crash.
     pub async fn serializable(&self) -> View {
         let deadline = self.inner.started + self.inner.options.election * RECOVERY;
         if !self.inner.has_recovered.load(Ordering::Acquire)
@@ -327,9 +327,9 @@ impl Node {
         self.inner.machine.view()
     }
 
-    /// Returns the state for a backup, possibly reading the disk. Without a leader, the state includes all remaining
-    /// log entries, because they may have been acknowledged: a member learns of commits late, and forgets them in a
-    /// power loss.
+    /// Returns the state for a backup, possibly reading the disk. If there is no leader, the result also includes all
+    /// log entries that have not been applied yet. Those entries may have been acknowledged, because a member learns of
+    /// commits late and forgets commits in a power loss.
     ///
     /// # Errors
     /// Fails if the storage fails.

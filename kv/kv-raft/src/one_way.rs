@@ -1,5 +1,5 @@
-//! Replaces a leader that cannot receive calls. A leader sends heartbeats on outgoing connections, so behind a firewall
-//! it keeps its followers even though all requests that they forward to it fail.
+//! Replaces a leader that cannot receive calls. A leader behind a firewall can still send heartbeats, because they use
+//! outgoing connections. It therefore stays the leader, although every request forwarded to it fails.
 //!
 //! A follower probes the leader when a call to it is slow or fails. If the follower receives heartbeats but cannot call
 //! the leader, and can reach a quorum without the leader, it requests leadership in its heartbeat responses. The leader
@@ -16,7 +16,8 @@ use crate::{Kind, Node, is_quorum};
 /// The maximum number of consecutive probes of the leader, each of which may take one election timeout. Several are
 /// needed because on a slow link the first probes may only open a connection.
 const PROBES: usize = 3;
-/// How long further requests for leadership are ignored after a transfer that may have failed, in election timeouts.
+/// The pause after a leadership transfer that may have failed, in election timeouts. Further requests for leadership
+/// are ignored during this pause.
 const PAUSE: u32 = 30;
 /// The byte with which a follower requests leadership. It follows the member IDs in a response's trailer, where earlier
 /// releases skip it.
@@ -97,8 +98,8 @@ async fn examine(node: &Node, leader: u64) {
     }
 }
 
-/// Returns whether this member reaches a quorum without the leader. If not, the fault may be its own, and it could not
-/// win an election.
+/// Returns whether this member reaches a quorum without the leader. If not, the network fault may be at this member's
+/// end, and this member could not win an election anyway.
 async fn reaches_quorum_without(node: &Node, leader: u64) -> bool {
     let voters: Vec<u64> = node.inner.raft.voter_ids().collect();
     let others = voters.iter().filter(|id| ![leader, node.id()].contains(id));

@@ -9,7 +9,8 @@ use tokio::{
 
 use crate::Node;
 
-/// Paces a background task whose work arrives with applied entries. A leader change also applies an entry.
+/// Paces a background task that gets new work when log entries are applied. A change of leader wakes the task too,
+/// because it also causes an entry to be applied.
 pub struct Pace {
     applied: watch::Receiver<u64>,
 }
@@ -21,8 +22,8 @@ impl Pace {
         Self { applied: node.applied() }
     }
 
-    /// Sleeps for `pause`. If `is_idle` is set, first waits until an entry has been applied since the previous call
-    /// returned.
+    /// Sleeps for `pause`. If `is_idle` is set, first waits for a newly applied entry. Any entry applied since the
+    /// previous call returned counts as new.
     pub async fn next_turn(&mut self, pause: Duration, is_idle: bool) {
         self.next_turn_within(pause, if is_idle { Duration::MAX } else { pause }).await;
     }

@@ -13,9 +13,9 @@ use crate::{Image, Machine, Node, flush, space::MIN_FREE};
 const PURGE_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long to wait for readers of the state file that block it from being shrunk.
 const READERS_TIMEOUT: Duration = Duration::from_secs(4);
-/// The maximum lag of a follower, in entries, that the leader allows for when it purges the log. For a follower within
-/// this lag, the leader keeps the entries that the follower lacks. Otherwise the follower would need a snapshot, which
-/// takes room on its disk.
+/// The maximum lag, in entries, at which a follower counts as nearby. When the leader purges its log, it keeps the
+/// entries that a nearby follower still lacks. Otherwise that follower would need a snapshot, which takes room on its
+/// disk.
 const NEARBY: u64 = 1000;
 
 /// Tries to free disk space for a write of `bytes` by storing the state and purging the log. Does nothing if more than

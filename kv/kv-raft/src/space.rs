@@ -217,8 +217,8 @@ impl Node {
         self.voters_with_room()?.into_iter().max_by_key(|id| matched.get(id).copied())
     }
 
-    /// Returns whether the other members can commit data that this member has no room for, after a leadership transfer
-    /// if necessary.
+    /// Returns whether the other members can commit data when this member has no room for it. They may need a
+    /// leadership transfer first.
     pub(crate) fn others_have_room(&self) -> bool {
         let keeps_leading = self.is_leader() && !self.is_disk_full();
         !keeps_leading && self.voters_with_room().is_some()

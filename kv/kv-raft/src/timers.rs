@@ -15,8 +15,8 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::{Node, TypeConfig, types::Vote};
 
-/// The range from which a member draws how long it waits for a silent leader, or for the result of a vote, before it
-/// campaigns. The unit is the election timeout.
+/// How long a member waits before it campaigns, when its leader is silent or a vote has no result yet. The wait is
+/// drawn from this range, and is measured in election timeouts.
 const SILENCE: Range<f64> = 1.05..1.5;
 /// The delay before a member campaigns after it has started or after a failed pre-vote, in election timeouts.
 const RETRY: Range<f64> = 0.3..0.75;

@@ -8,11 +8,13 @@ use std::{
 
 use tokio::time::Instant;
 
-/// How long the log entries that follow a snapshot stay protected from purges after the snapshot has arrived. After
-/// this time openraft is replicating entries to the follower, and itself retains the entries that the follower needs.
+/// The grace period after a snapshot has arrived at a follower. During this period, the log entries that follow the
+/// snapshot are still protected from purges. Afterwards, openraft is replicating to the follower and retains the
+/// necessary entries by itself.
 const AFTER_ARRIVAL: Duration = Duration::from_secs(2);
 
-/// The snapshots that are sent to followers. Each has its last log index and, once it has arrived, its arrival time.
+/// The snapshots that are sent to followers. Each entry holds a snapshot's last log index and its arrival time, which
+/// is `None` until the snapshot arrives.
 #[derive(Default)]
 pub(crate) struct Transfers {
     snapshots: Mutex<Vec<(u64, Option<Instant>)>>,

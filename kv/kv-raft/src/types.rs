@@ -35,7 +35,8 @@ impl openraft::RaftTypeConfig for TypeConfig {
     type ErrorSource = openraft::impls::BoxedErrorSource;
 }
 
-/// A callback that receives a write's result in the task that produces it, instead of in a waiting task.
+/// A callback for the result of a write. The callback runs directly in the task that produces the result, instead of in
+/// a waiting task.
 pub struct Callback<T> {
     function: Box<dyn FnOnce(T) + Send>,
 }

@@ -139,8 +139,8 @@ impl StopReason {
     }
 }
 
-/// Stops this member when a peer reports its removal. Members that `--force-new-cluster` dropped never see the removal
-/// in their log, and may still form a quorum.
+/// Stops this member when a peer reports that this member was removed. The report is needed after
+/// `--force-new-cluster`: the dropped members never see the removal in their own logs, and may still form a quorum.
 async fn stop_if_removed(wire: Arc<Wire>, node: Node, stop: watch::Sender<Option<StopReason>>) {
     wire.refused_as_removed().await;
     if !node.view().was_removed(node.id()).unwrap_or(false) {

@@ -57,8 +57,8 @@ impl Deferring {
         }
     }
 
-    /// Syncs the file. The error never has the kind `StorageFull`, because a full disk leads to a retry, and a failed
-    /// sync must not be retried.
+    /// Syncs the file. A failed sync must not be retried. The error therefore never has the kind `StorageFull`, which
+    /// would cause a retry.
     fn sync_file(&self) -> io::Result<()> {
         self.file.sync_data().map_err(io::Error::other)
     }

@@ -4,7 +4,8 @@ use std::{io, path::PathBuf};
 
 use crate::Pair;
 
-/// Collects, in key order, the pairs of a state that will replace the stored state. Dropping it discards the pairs.
+/// Collects the key-value pairs of a new state, in key order. The new state will replace the stored state. Dropping the
+/// collector discards the pairs.
 pub trait Incoming: Send {
     /// Adds the next pairs.
     ///

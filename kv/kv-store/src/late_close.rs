@@ -4,7 +4,7 @@
 
 use std::{fs::File, os::unix::fs::MetadataExt as _, thread};
 
-/// The file size below which a file is closed at once instead of on a separate thread. The file's disk space is then
+/// The size from which a file is closed on a separate thread. A smaller file is closed at once, so its disk space is
 /// already free when a defragmentation returns.
 const LARGE: u64 = 256 << 20;
 

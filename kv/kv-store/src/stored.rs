@@ -66,8 +66,8 @@ fn contents(database: &Database) -> io::Result<Contents> {
     }
 }
 
-/// Converts a panic into a storage error. redb may panic on a damaged page, which must stop this member instead of
-/// failing one operation.
+/// Converts a panic into a storage error. redb may panic on a damaged page. Such damage must stop this member, but an
+/// unconverted panic would fail only one operation.
 fn guarded<T>(work: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
     catch_unwind(AssertUnwindSafe(work))
         .unwrap_or_else(|_| Err(io::Error::new(io::ErrorKind::InvalidData, "the state's file is damaged")))

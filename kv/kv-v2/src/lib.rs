@@ -42,8 +42,9 @@ use tree::Tree;
 
 pub use request::BufferedRequest;
 
-/// How long a response waits for this member to apply the write, so that the client's next read here sees it. After
-/// that time, the member is assumed to be partitioned and responds anyway.
+/// The maximum time that a response waits for this member to apply the write. The wait lets the client see its own
+/// write when it next reads from this member. After this time, the member is assumed to be partitioned and responds
+/// anyway.
 const SEEN_WITHIN: Duration = Duration::from_secs(1);
 /// The maximum duration of a long poll without events, after which clients repeat the request.
 const MAX_POLL: Duration = Duration::from_secs(300);

@@ -11,8 +11,9 @@ pub(crate) enum Access {
     List,
     /// The request reads everything below the path.
     ReadAll,
-    /// The request changes the path. It needs the rights to read and delete the path and all keys below it, because a
-    /// change returns the previous value, and can delete a directory or make it expire.
+    /// The request changes the path. The caller needs read and delete rights for the path and all keys below it. Read
+    /// rights are needed because a change returns the previous value. Delete rights are needed because a change can
+    /// delete a directory or make it expire.
     Write,
 }
 

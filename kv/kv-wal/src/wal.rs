@@ -349,8 +349,8 @@ fn zeros(frame: u64, room: u64) -> usize {
     if frame < ZEROS / 4 && room >= ZEROS { ZEROS as usize } else { 0 }
 }
 
-/// Allocates disk space for a segment, normally `usual` bytes, and returns the allocated size. On a nearly full disk it
-/// allocates less, and leaves as much space free as it allocates unless the segment would then be smaller than
+/// Allocates disk space for a segment, normally `usual` bytes, and returns the allocated size. On a nearly full disk,
+/// the size is halved until it fits, and then once more to leave space free. The size is never halved below
 /// `MIN_SEGMENT`.
 fn allocate(file: &dyn DiskFile, usual: u64) -> std::io::Result<u64> {
     let mut length = usual;

@@ -8,8 +8,8 @@ use tokio::signal::unix::{SignalKind, signal};
 
 use crate::{CliError, flags::Session, keys::print_range, output::Output};
 
-/// Returns a future that waits for SIGINT or SIGTERM. After this call these signals no longer end the process, so a
-/// lock stays held for as long as the command run under it is running.
+/// Returns a future that waits for SIGINT or SIGTERM. After this call, these signals no longer end the process. So if
+/// kvctl runs a command under a lock, it holds the lock until that command exits.
 fn interruption() -> std::io::Result<impl Future<Output = ()>> {
     let mut interrupt = signal(SignalKind::interrupt())?;
     let mut terminate = signal(SignalKind::terminate())?;

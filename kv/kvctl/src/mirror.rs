@@ -254,8 +254,8 @@ impl Mirror {
     }
 }
 
-/// Retries a call until an outage is over. The mirror must not exit instead, because after a restart it would miss the
-/// keys that were deleted meanwhile.
+/// Retries a call until an outage is over. The mirror must not exit during an outage, because a restarted mirror would
+/// miss the deletions that happened meanwhile.
 async fn retry<T, F: Future<Output = kv_client::Result<T>>>(
     what: &str,
     call: impl Fn() -> F,

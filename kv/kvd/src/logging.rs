@@ -34,8 +34,8 @@ const PACKAGES: [(&str, &[&str]); 10] = [
     ("wal", &["kv_wal"]),
 ];
 
-/// Pairs of a `kvd` target that users can name in a log filter, and the tracing target of a library that it also
-/// covers.
+/// Maps `kvd`'s log targets to the tracing targets of its libraries. If a user's log filter names the first target of a
+/// pair, the filter also applies to the second.
 const LIBRARIES: [(&str, &str); 10] = [
     ("kvd", "kv_config"),
     ("kvd", "kv_member"),

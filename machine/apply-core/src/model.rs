@@ -1,4 +1,4 @@
-//! The desired and the observed state of a cluster. A value that the file lacks is not compared.
+//! The desired and the observed state of a cluster. If the cluster file omits a value, that value is not compared.
 //!
 //! Options and contents may hold secrets, so these types do not implement `Debug`, and a plan's steps name the keys of
 //! options but not their values.

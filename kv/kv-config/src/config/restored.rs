@@ -24,8 +24,8 @@ impl Config {
         }
     }
 
-    /// Returns whether `snapshot restore` created the data directory. If so, its cluster description overrides the
-    /// initial-cluster flags, as in etcd.
+    /// Returns whether `snapshot restore` created the data directory. If so, the cluster description in that directory
+    /// overrides the initial-cluster flags, as in etcd.
     pub(super) fn take_restored(&mut self) -> Result<bool, ConfigError> {
         let Some(dir) = seed::parent(&self.data_dir) else {
             let Some(restored) = etcd_dir::cluster(&self.data_dir) else { return Ok(false) };

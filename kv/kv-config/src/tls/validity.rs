@@ -1,5 +1,5 @@
-//! Detects this member's expired or not yet valid certificates for the health check. The files are read each time, so a
-//! renewal shows at once.
+//! Detects, for the health check, whether this member's certificates have expired or are not valid yet. The files are
+//! read at each check, so a renewal shows at once.
 
 use std::path::Path;
 

@@ -15,7 +15,7 @@ use kv_api::{
 use super::*;
 use crate::Memory;
 
-/// A state with the users `root`, who may do everything, and `ann`, who may write `a` and read `a` and `b`.
+/// A state with two users. `root` may do everything. `ann` may read the keys `a` and `b`, but write only `a`.
 struct Guarded {
     state: State,
 }

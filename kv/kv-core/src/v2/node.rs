@@ -66,8 +66,8 @@ impl Operation {
     }
 }
 
-/// Why a record was written: the action, and whether it was a side effect, such as a created parent directory or a
-/// deleted child.
+/// Why a record was written: the request's action, and whether the write was a side effect of that action. Creating a
+/// parent directory and deleting a child are examples of side effects.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) struct Cause {
     pub(crate) operation: Operation,

@@ -270,7 +270,8 @@ impl<'a> Reading<'a> {
         Ok(puts)
     }
 
-    /// Returns the deletions of the node and of each level below it, down to the first empty level.
+    /// Returns the operations that delete the node and its descendants. Each level of descendants gets one operation,
+    /// until an empty level is reached.
     fn deletions(&mut self, node: &Node, recursive: bool) -> Result<Vec<RequestOp>, Error> {
         let mut deletions = vec![delete(self.tree.key(&node.path, node.dir), Bytes::new())];
         loop {

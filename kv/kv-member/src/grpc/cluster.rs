@@ -44,7 +44,7 @@ impl Members {
         self.core().node.view().members().map_err(storage)
     }
 
-    /// Lists the members, after waiting until this member has applied the membership change that it was asked to make.
+    /// Lists the members after a membership change. First waits briefly for this member to apply the change.
     async fn list_after(&self) -> Result<Vec<Member>, Status> {
         // Without a quorum it hears nothing more: what it knows is an answer, too.
         let _ = tokio::time::timeout(HEARD_WITHIN, self.core().view(false)).await;

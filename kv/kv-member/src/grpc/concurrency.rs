@@ -86,8 +86,8 @@ impl Concurrency {
         Ok(id)
     }
 
-    /// Writes the client's key and waits until no older key remains. If the client cancels the call, this future is
-    /// dropped and the task that it started removes the client from the queue.
+    /// Writes the client's key and waits until no older key remains. The work runs in a separate task. If the client
+    /// cancels the call, this future is dropped, and that task then removes the client from the queue.
     async fn acquire(
         &self,
         credentials: Credentials,
@@ -196,8 +196,8 @@ impl Concurrency {
         }
     }
 
-    /// Deletes the client's key from the queue, unless another call may already have told the client that it holds the
-    /// lock or has won the election.
+    /// Deletes the client's key from the queue. The key is kept if another call may already have granted the client the
+    /// lock or the leadership.
     async fn try_to_withdraw(&self, name: &Bytes, queue_entry: &QueueEntry) -> Result<(), Status> {
         let QueueEntry { key, written, .. } = queue_entry;
         let mut compare = vec![Compare {
@@ -244,8 +244,8 @@ impl Concurrency {
     }
 }
 
-/// Changes the code of a "lease not found" error to `Unknown`, to match etcd. There, this service calls the store as an
-/// ordinary client, and the original code is lost on the way.
+/// Changes the code of a "lease not found" error to `Unknown`, to match etcd. In etcd, this service calls the store as
+/// an ordinary client, and the original code is lost on the way.
 fn client_error(status: Status) -> Status {
     match ErrorKind::of(&status) {
         Some(kind @ ErrorKind::LeaseNotFound) => Status::unknown(kind.text()),

@@ -98,8 +98,8 @@ pub(super) fn has_codes_of_3_5(request: &HeaderMap) -> bool {
     request.get("client-api-version").is_some_and(|version| version == "3.4" || version == "3.5")
 }
 
-/// Changes the status code of a learner's rejection to the code that etcd 3.5 uses. etcd's client fails over only on
-/// the code that its own release uses.
+/// Changes the status code of a learner's rejection to the code that etcd 3.5 uses. etcd's client fails over to another
+/// member only if the code matches the client's own release.
 pub(super) fn refuse_as_learner_of_3_5(response: &mut HeaderMap) {
     if Status::from_header_map(response)
         .is_some_and(|it| ErrorKind::of(&it) == Some(ErrorKind::NotSupportedForLearner))
@@ -114,8 +114,8 @@ fn follows_leader(core: &Core) -> bool {
     core.node.has_leader() && !core.node.is_stalled()
 }
 
-/// Checks periodically that the member has a leader, for as long as the member runs. Also logs when writes stop
-/// reaching the disk.
+/// Periodically checks that the member has a leader, and logs an error if writes stop reaching the disk. This task runs
+/// for as long as the member does.
 pub(crate) async fn watch_leader(core: Arc<Core>) {
     let mut pace = kv_raft::Pace::new(&core.node);
     let mut without = 0;

@@ -53,7 +53,8 @@ impl Listed {
     }
 }
 
-/// Returns the prefix if the range covers exactly the keys with one prefix, and `None` for any other range.
+/// Returns the prefix of a prefix range, which is a range of all the keys that begin with the same bytes. Returns
+/// `None` for any other range.
 fn prefix(keys: &KeyRange) -> Option<&Bytes> {
     match keys {
         KeyRange::Half(start, end) if prefix_end(start) == end => Some(start),

@@ -27,8 +27,8 @@ pub(super) fn events(changes: &[&Change], prev_kv: bool, view: &View, before: &m
     changes.iter().map(with_previous).collect()
 }
 
-/// Splits a response into fragments below `max_bytes`, unless a single event is larger. Every fragment but the last is
-/// marked as incomplete.
+/// Splits a response into fragments that are smaller than `max_bytes`. An event is never split, so a fragment with one
+/// large event may exceed the limit. Every fragment but the last is marked as incomplete.
 pub(super) fn fragments(response: WatchResponse, max_bytes: usize) -> Vec<WatchResponse> {
     if response.encoded_len() < max_bytes || response.events.len() < 2 {
         return vec![response];

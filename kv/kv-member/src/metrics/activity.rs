@@ -53,7 +53,8 @@ impl Drop for Running<'_> {
     }
 }
 
-/// The last result and the failure and success counts of each `/livez` and `/readyz` check, by name and endpoint.
+/// The results of the `/livez` and `/readyz` checks, by name and endpoint. Each entry holds the check's last result,
+/// and its numbers of failures and successes.
 #[derive(Default)]
 pub struct Checks {
     results: Mutex<BTreeMap<(&'static str, &'static str), (bool, [u64; 2])>>,

@@ -191,7 +191,7 @@ impl Calls {
     }
 }
 
-/// A call in progress, with its start time if it is timed and its span if it is traced.
+/// A call in progress. A timed call has a start time, and a traced call has a span.
 #[derive(Clone)]
 pub(crate) struct Call {
     method: Arc<Method>,

@@ -112,9 +112,9 @@ impl Traffic {
         self.is_missed.store(false, Ordering::Relaxed);
     }
 
-    /// Counts a failed call to the member, and returns whether to log the failure. One failure is logged whenever the
-    /// member falls silent. One failure is also logged for each long run of failed calls during which the member's own
-    /// messages still arrive.
+    /// Counts a failed call to the member, and returns whether to log the failure. One failure is logged each time the
+    /// member falls silent. If calls keep failing although the member's own messages still arrive, that run of failures
+    /// is also logged once.
     pub(crate) fn not_sent(&self) -> bool {
         self.send_failures.fetch_add(1, Ordering::Relaxed);
         let is_lost = !self.is_active() && !self.is_missed.swap(true, Ordering::Relaxed);

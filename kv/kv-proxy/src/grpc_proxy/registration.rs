@@ -1,5 +1,5 @@
-//! Advertises proxies instead of members, so that clients that refresh their endpoints from `member list` do not bypass
-//! the proxy.
+//! Advertises proxies instead of members. Otherwise a client would bypass the proxy after refreshing its endpoints from
+//! `member list`.
 //!
 //! With `--resolver-prefix`, each proxy registers under a leased key in the format of etcd's gRPC resolver, and also
 //! lists all other registered proxies.

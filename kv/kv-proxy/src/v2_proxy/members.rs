@@ -1,5 +1,5 @@
-//! The members that a proxy forwards to. Their peer URLs are kept in `proxy/cluster` of the data directory, in etcd's
-//! format, so that a restarted proxy finds a cluster whose initial members are all gone.
+//! The members that a proxy forwards to. Their peer URLs are saved in etcd's format, in the file `proxy/cluster` of the
+//! data directory. A restarted proxy can therefore find the cluster even if all its initial members are gone.
 
 use std::{
     fs, io,

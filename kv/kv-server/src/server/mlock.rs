@@ -1,4 +1,5 @@
-//! `--memory-mlock`: keeps the state's file in the page cache by a locked mapping, which is never read.
+//! `--memory-mlock`: keeps the state file in the page cache by mapping it into memory and locking the mapping. The
+//! mapping itself is never read.
 #![expect(unsafe_code, reason = "mmap and mlock have no safe wrappers")]
 
 use std::{

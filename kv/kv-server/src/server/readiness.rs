@@ -23,8 +23,8 @@ use super::Core;
 
 const READY: &[u8] = b"READY=1\n";
 const RETRY_DELAY: Duration = Duration::from_millis(10);
-/// How long readiness waits for the client URLs to be published. A member that cannot write, as on a full disk, still
-/// serves reads.
+/// How long the member waits for its client URLs to be published before it reports readiness anyway. The wait is
+/// limited because a member can still serve reads when it cannot write, for example on a full disk.
 const PUBLISH_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Waits until this member has caught up and the cluster lists its client URLs, and reports that it is ready.

@@ -9,7 +9,8 @@ pub(super) struct Retaining {
     pub(super) disk: Arc<dyn Disk>,
     /// The directory of `disk`.
     pub(super) dir: PathBuf,
-    /// The maximum number of live and purged segments together, unless the log needs more. 0 means no limit.
+    /// The maximum total number of live and purged segments. The limit is exceeded if the log itself needs more
+    /// segments. 0 means no limit.
     pub(super) max_files: usize,
 }
 

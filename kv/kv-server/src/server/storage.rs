@@ -57,9 +57,9 @@ pub(super) fn open_state(dir: &Path, log: &LogStore) -> Result<(Arc<RedbStore>, 
     Ok((store, machine))
 }
 
-/// Fails if this member has lost its log and is the cluster's only member. Call this when the log is empty: a state
-/// that lists a member then shows that the log was lost. A member that has peers passes this check, because its peers
-/// reject it instead.
+/// Fails if this member has lost its log and is the cluster's only member. Call this when the log is empty. If the
+/// state nevertheless lists a member, the log must have been lost. In a larger cluster the check passes, because the
+/// peers reject the member instead.
 pub(super) fn refuse_lost_log(view: &View, wal_dir: &Path) -> Result<(), ServerError> {
     if view.members().map_err(ServerError::StateContent)?.len() != 1 {
         return Ok(());
@@ -101,7 +101,8 @@ pub(super) fn tuning(config: &Config) -> Tuning {
     tuning
 }
 
-/// Replaces the state's file by a copy without unused pages, if the flags call for it. Returns whether it did.
+/// If the flags request defragmentation, replaces the state file with a copy that has no unused pages. Returns whether
+/// the file was replaced.
 pub(super) fn defragment(flags: &StorageFlags, store: &dyn Store, view: &View) -> io::Result<bool> {
     let Some(megabytes) = positive(flags.bootstrap_defrag_threshold_megabytes) else { return Ok(false) };
     let before = store.size();

@@ -20,8 +20,8 @@ pub(crate) struct Session {
     pub(crate) config: Config,
 }
 
-/// Creates a client whose first endpoint is an up-to-date voter, if one is found. This keeps the client from starting
-/// with an endpoint that is down, and using up the command's timeout there.
+/// Creates a client, and if possible makes an up-to-date voter its first endpoint. Without this step, the client could
+/// start with an endpoint that is down, and use up the command's timeout there.
 async fn connect(mut config: Config) -> Result<Client, ConfigError> {
     let client = Client::new(config.clone())?;
     if config.endpoints.len() == 1 {

@@ -28,8 +28,9 @@ fn recorded(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/it").join(name)
 }
 
-/// Returns the number of lines in etcd's response to each line of a script, so that a test can wait for that much
-/// output. The number is zero while responses are being recorded, and for lines that are not compared.
+/// Returns, for each line of a script, how many lines etcd printed in response. A test can then wait for that much
+/// output. The count is zero for script lines that are not compared, and for all lines while responses are being
+/// recorded.
 pub(crate) fn answer_lengths(name: &str) -> impl Iterator<Item = usize> {
     let is_recording = std::env::var_os("KV_RECORD").is_some();
     let text = if is_recording { None } else { std::fs::read_to_string(recorded(name)).ok() };
@@ -111,8 +112,8 @@ pub(crate) fn normalise(text: &str, layout: &Layout) -> String {
 
 /// Replaces random 64-bit IDs: hexadecimal IDs with `ID`, and decimal IDs with `NUMBER`.
 ///
-/// About one hexadecimal ID in 1,500 has no letter. A number of up to 16 digits therefore counts as decimal only if it
-/// is a field's value, after a colon.
+/// About one hexadecimal ID in 1,500 has no letter, and so looks decimal. A number of up to 16 digits therefore counts
+/// as decimal only if it is a field's value, after a colon.
 fn mask_ids(text: &str) -> String {
     let is_separator = |letter: char| !letter.is_ascii_alphanumeric();
     let mut masked = String::new();

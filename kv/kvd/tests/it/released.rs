@@ -38,7 +38,8 @@ fn unpack(name: &str) -> tempfile::TempDir {
     dir
 }
 
-/// Returns a member's original layout. Its ports are free because the test has its own network namespace.
+/// Returns the layout that a member had when its data was archived. The original ports are free because the test has
+/// its own network namespace.
 fn layout(name: &str, ports: [u16; 2], data: PathBuf) -> Layout {
     let [client, peer] = ports.map(|port| format!("http://127.0.0.1:{port}"));
     Layout { name: name.to_owned(), client, peer, data }

@@ -5,7 +5,8 @@ use serde_json::{Value, json};
 
 use super::{Host, RESOLVE_MODES, ROLES, UNIT_STATES, USER_ROLES, flags};
 
-/// Returns the schema with the options of these drivers. An entry with another driver may have any key.
+/// Returns the JSON schema of a cluster file, including the options of `drivers`. If a machine entry uses any other
+/// driver, the schema allows any key in that entry.
 pub fn schema(host: &dyn Host, drivers: &[&str]) -> Result<Value, String> {
     let name = json!({ "type": "string", "pattern": "^[A-Za-z0-9][A-Za-z0-9.-]{0,62}$" });
     let text = json!({ "type": "string" });

@@ -122,9 +122,9 @@ impl<'a> Planner<'a> {
         self.plan
     }
 
-    /// Returns the running machines that are kept, and the machines to erase, each with the step that erases it. The
-    /// remaining machines are recorded as missing or get a note in the plan. For a departed machine that must be
-    /// replaced, this method may also plan the removal.
+    /// Returns two lists: the running machines to keep, and the machines to erase. Each machine in the second list
+    /// comes with the step that erases it. The remaining machines are recorded as missing or get a note in the plan.
+    /// For a departed machine that must be replaced, this method may also plan the removal.
     fn classify(&mut self) -> (Vec<Pair<'a>>, Vec<(Pair<'a>, Step)>) {
         let mut kept = Vec::with_capacity(self.pairs.len());
         let mut renewed = Vec::new();
@@ -287,7 +287,7 @@ fn creations<'a>(machines: impl Iterator<Item = &'a DesiredMachine>, role: Role)
         .collect()
 }
 
-/// Returns the step that replaces or reinstalls a machine, if an option can be changed in no other way.
+/// Returns the step that replaces or reinstalls a machine. Returns `None` unless a changed option requires such a step.
 fn renewal(wanted: &DesiredMachine, found: &ObservedMachine) -> Option<Step> {
     if let Some(keys) = differing(wanted, found, Change::Replace) {
         return Some(Step::Remove { name: found.name.clone(), keys });

@@ -133,8 +133,9 @@ fn link_grub(image: &mut [u8], loader: &[u8], sector: usize) {
     );
 }
 
-/// Writes the partition table. Some BIOSes boot only a disk with an active partition. The active partition has no type,
-/// since UEFI refuses partitions that overlap.
+/// Writes the partition table. Some BIOSes boot a disk only if it has an active partition, so the table has an active
+/// partition that spans the whole image. That partition has no type, because it overlaps the EFI partition and UEFI
+/// refuses overlapping partitions.
 fn write_partitions(image: &mut [u8], efi_start: usize, efi_sectors: usize) {
     let partitions = [(0x80, 0, 0, image.len() / DISK_SECTOR), (0, EFI, efi_start, efi_sectors)];
     put(image, 440, b"RMCH");

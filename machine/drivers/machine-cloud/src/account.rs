@@ -20,8 +20,8 @@ pub(crate) fn recorded(machine: &MachineDir) -> Option<String> {
     Some(text.trim().to_owned()).filter(|account| !account.is_empty())
 }
 
-/// Fails unless the credentials are for the machine's account. The check passes if the credentials' account lists a
-/// resource of the machine, or has the id that was recorded for the machine.
+/// Fails unless the credentials belong to the machine's account. Either of two proofs is enough: the account lists one
+/// of the machine's resources, or the account's id matches the recorded id.
 pub(crate) fn verify(call: &Call<'_>, machine: &MachineDir, provider: &dyn Provider) -> ApiResult<()> {
     let timeout = crate::cleanup::may_appear_within(call, machine);
     if call.poll(timeout, || Ok(provider.knows(call, machine)?.then_some(())))?.is_some() {

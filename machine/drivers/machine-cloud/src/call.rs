@@ -139,7 +139,7 @@ impl<'a> Call<'a> {
         })
     }
 
-    /// Takes the lock that lets only one create in this store import a disk image at a time, so that each image is
+    /// Takes the store's lock for importing disk images. Only one `create` can import at a time, so each image is
     /// imported once.
     pub fn lock_imports(&self, machine: &MachineDir) -> Result<Lock, DriverError> {
         let lock = Store::at(&machine.store)

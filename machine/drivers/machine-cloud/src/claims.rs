@@ -1,8 +1,8 @@
 //! Tracks which machines use a shared resource, such as an uploaded image or the network of a cluster.
 //!
-//! Shared resources are tagged like a machine's own, but with an id derived from their name instead of the machine's
-//! id. Before a machine creates or uses such a resource, it *claims* that id with a file in its directory. `gc` spares
-//! claimed resources.
+//! A shared resource is tagged like a machine's own resources. In place of a machine's id, its tag holds an id that is
+//! derived from the resource's name. Before a machine creates or uses such a resource, it *claims* that id with a file
+//! in its directory. `gc` spares claimed resources.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;

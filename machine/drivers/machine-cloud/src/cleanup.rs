@@ -64,7 +64,7 @@ pub(crate) fn may_have_server(machine: &MachineDir) -> bool {
     CleanupList::load(machine).requested.keys().any(|kind| !FREE_KINDS.contains(&kind.as_str()))
 }
 
-/// Returns how much longer it may take until the first of the machine's new resources appears in the provider's lists.
+/// Returns how much longer the provider may take to list the first of the machine's new resources.
 pub(crate) fn may_appear_within(call: &Call<'_>, machine: &MachineDir) -> Duration {
     let list = CleanupList::load(machine);
     list.requested.keys().map(|kind| list.may_appear_within(call, kind)).min().unwrap_or_default()

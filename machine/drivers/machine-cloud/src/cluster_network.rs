@@ -29,8 +29,9 @@ pub struct ClusterNetwork {
 }
 
 impl ClusterNetwork {
-    /// Chooses the cluster network of a new machine. A machine in a cluster gets a network if the driver's flag or
-    /// `--hostos` is given, or if the cluster already has a network. Without a cluster, the driver's flag is an error.
+    /// Chooses the cluster network of a new machine. A machine in a cluster gets a network if the cluster already has
+    /// one, or if the user passes `--DRIVER-cluster-network` or `--hostos`. Without a cluster,
+    /// `--DRIVER-cluster-network` is an error.
     pub fn choose(
         request: &CreateRequest<'_>,
         driver: &str,
@@ -97,7 +98,8 @@ impl ClusterNetwork {
         Ok((claims::add(machine, self.id)?, lock))
     }
 
-    /// Releases the claim of a machine whose server is gone. If it is the last claim, calls `remove` first.
+    /// Releases a machine's claim on the shared resources, after its server is gone. If this is the last claim, first
+    /// calls `remove` to delete the resources.
     pub fn leave(
         &self,
         call: &Call<'_>,

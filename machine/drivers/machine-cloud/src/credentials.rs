@@ -58,8 +58,8 @@ pub fn variable(name: &str) -> Option<String> {
     std::env::var(name).ok().filter(|value| !value.is_empty())
 }
 
-/// Reads the configuration file of a provider's own tool. Its path is in the variable `named_by`, or else is `default`
-/// in the home directory. A missing file counts as empty.
+/// Reads the configuration file of a provider's own tool. The environment variable `named_by` gives the file's path. If
+/// that variable is unset, the path is `default`, relative to the home directory. A missing file counts as empty.
 pub fn tool_config(named_by: &str, default: &str) -> Result<String, DriverError> {
     let in_home = |path: &str| Some(PathBuf::from(variable("HOME")?).join(path));
     let path = match (variable(named_by), default.strip_prefix(".config/").zip(variable("XDG_CONFIG_HOME"))) {

@@ -35,8 +35,8 @@ pub struct ServerDriver {
     timing: Timing,
     /// The secrets to store before the first resource is created.
     secrets: Secrets,
-    /// The local path of the program with our daemons, which is installed on the server. `None` keeps the daemons that
-    /// the server has.
+    /// The local path of the program that contains our daemons. This program is installed on the server. With `None`,
+    /// the server keeps its current daemons.
     hostbox: Option<PathBuf>,
     /// Whether this create replaces the server's Linux with our image, which has all programs.
     gets_our_image: bool,

@@ -52,7 +52,8 @@ impl Owner {
         Some(Self { machine: id(Self::MACHINE_LABEL)?, store: id(Self::STORE_LABEL) })
     }
 
-    /// Parses an owner from a list or name that contains its [`Self::tags`], separated by any punctuation except `-`.
+    /// Parses an owner from text that contains the owner's [`Self::tags`], such as a tag list or a resource name. Any
+    /// punctuation except `-` may separate the tags.
     #[must_use]
     pub fn from_tags(text: &str) -> Option<Self> {
         Self::from_labels(|key| {

@@ -76,8 +76,8 @@ pub trait Provider: Send {
         Ok(None)
     }
 
-    /// Returns whether the account lists any resource of the machine. A provider whose credentials are stored with the
-    /// machine always uses the right account, and need not check.
+    /// Returns whether the account lists any resource of the machine. A provider may skip this check if its credentials
+    /// are stored with the machine, because it then always uses the right account.
     fn knows(&self, _call: &Call<'_>, _machine: &MachineDir) -> ApiResult<bool> {
         Ok(true)
     }

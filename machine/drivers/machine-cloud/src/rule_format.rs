@@ -1,5 +1,5 @@
-//! Reads and edits a provider's list of firewall rules as JSON. Providers replace the whole list, so entries that the
-//! user has added and that rmachine does not understand must pass through unchanged.
+//! Reads and edits a provider's list of firewall rules as JSON. An update replaces the whole list, so the user's own
+//! entries must pass through unchanged even if rmachine does not understand them.
 
 use machine_core::firewall::{Ports, Rules, Source};
 use serde_json::Value;

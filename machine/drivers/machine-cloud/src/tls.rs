@@ -11,8 +11,8 @@ use rustls::RootCertStore;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 
-/// The CAs that are trusted by default. `SSL_CERT_FILE` and `SSL_CERT_DIR` replace the system's CAs. The built-in CAs
-/// serve systems that have none.
+/// The CAs that are trusted by default: the system's CAs and the built-in CAs. `SSL_CERT_FILE` and `SSL_CERT_DIR`
+/// replace the system's CAs. The built-in CAs are included because some systems have no CAs of their own.
 static SYSTEM: LazyLock<Arc<Authorities>> = LazyLock::new(|| {
     let certificates = rustls_native_certs::load_native_certs().certs;
     let mut roots = roots(&certificates);

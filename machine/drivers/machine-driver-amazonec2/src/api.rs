@@ -215,7 +215,7 @@ impl<'a> Api<'a> {
         self.list_unless_rejected(query, set, |_| false).map(Option::unwrap_or_default)
     }
 
-    /// Lists the items of `set`, or returns `None` if EC2 rejects the query with a code that `is_expected` accepts.
+    /// Lists the items of `set`. If EC2 rejects the query and `is_expected` is true for the error code, returns `None`.
     pub(crate) fn list_unless_rejected<T: DeserializeOwned>(
         &self,
         query: &Query,

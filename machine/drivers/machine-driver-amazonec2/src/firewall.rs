@@ -1,5 +1,5 @@
-//! Manages the security groups of an instance. The user's own groups are never changed: ports for which they have no
-//! rule are opened in a second group that belongs only to the machine.
+//! Manages the security groups of an instance. The user's own groups are never changed. If those groups have no rule
+//! for a port, the port is opened in a second group that belongs only to the machine.
 //!
 //! The cluster's rules also go into the machine's own group, because a shared group would apply them to other
 //! instances.
@@ -239,8 +239,8 @@ fn authorize(api: &Api<'_>, group: &str, rules: &[Rule]) -> ApiResult<()> {
     })
 }
 
-/// Adds or revokes the rules that `select` chooses. EC2 rejects the whole request if one rule to add already exists or
-/// one rule to revoke is gone, so each attempt reads the group again.
+/// Adds or revokes the rules that `select` chooses. Each attempt reads the group again, because EC2 rejects a whole
+/// request if it adds an existing rule or revokes a missing rule.
 fn change(
     api: &Api<'_>,
     action: &'static str,

@@ -45,7 +45,8 @@ impl Rule {
     }
 }
 
-/// Returns the rules of a cluster member. A group takes 60 rules by default, so neighbouring ports share a rule.
+/// Returns the rules of a cluster member. By default a security group is limited to 60 rules, so neighbouring ports
+/// share a rule.
 pub(crate) fn of_cluster(members: &[IpAddr], workstation: Option<IpAddr>) -> Vec<Rule> {
     let mut rules = Vec::new();
     for member in members.iter().filter(|member| member.is_ipv4()) {

@@ -105,7 +105,7 @@ impl Api {
         self.run("show the droplet", move |client| client.droplet(id)).await
     }
 
-    /// Creates a droplet. After a lost response, look it up by its tag before calling this again.
+    /// Creates a droplet. If the response is lost, look for the droplet by its tag before calling this method again.
     pub async fn create_droplet(
         &self,
         config: &DropletConfig,
@@ -136,7 +136,7 @@ impl Api {
         self.run(&what, move |client| client.call.retry(|| client.act(id, &action))).await
     }
 
-    /// Returns the id of the public key, after adding the key under `name` if the account does not have it.
+    /// Returns the id of the public key. If the account does not have the key, first adds it under `name`.
     pub async fn key(&self, name: &str, public: &str) -> Result<u64, ApiError> {
         let name = name.to_owned();
         let public = public.to_owned();

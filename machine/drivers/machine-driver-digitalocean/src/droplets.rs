@@ -80,7 +80,8 @@ impl Client<'_> {
         Ok(all)
     }
 
-    /// Deletes a tag, which would outlive its droplets. Tags cost nothing, so a missing permission is not an error.
+    /// Deletes a tag. A tag does not disappear with its droplets. If the token may not delete the tag, this method only
+    /// warns, because tags cost nothing.
     pub(crate) fn delete_tag(&self, tag: &str) -> ApiResult<()> {
         self.delete(&format!("/v2/tags/{tag}")).or_else(|error| match Rejection::of(&error) {
             Some(cause) => {

@@ -127,8 +127,8 @@ impl DigitalOcean {
         Some(self.digitalocean_ssh_key_fingerprint.as_ref()?.trim_start_matches("MD5:"))
     }
 
-    /// Reads the private key for the account's ssh key that the flags select, or returns `None` if they select no key.
-    /// The bytes are empty if ssh-agent's keys are used instead.
+    /// If the flags select one of the account's ssh keys, reads the matching private key. Otherwise returns `None`. The
+    /// returned bytes are empty if ssh-agent's keys are used instead.
     pub(crate) fn login_key(&self) -> Result<Option<Vec<u8>>, DriverError> {
         let path = match (self.fingerprint(), &self.digitalocean_ssh_key_path) {
             (None, None) => return Ok(None),
@@ -157,8 +157,8 @@ impl DigitalOcean {
     }
 }
 
-/// Finds the default ssh key in `~/.ssh` that has this fingerprint. Falls back to a default key whose fingerprint is
-/// unknown because it has no public key file.
+/// Finds the default ssh key in `~/.ssh` that has this fingerprint. If no key matches, falls back to a default key
+/// without a public key file, since that key's fingerprint is unknown.
 fn key_in_home(fingerprint: &str) -> Option<PathBuf> {
     let dir = PathBuf::from(credentials::variable("HOME")?).join(".ssh");
     let keys = ["id_rsa", "id_ecdsa", "id_ed25519"].map(|name| dir.join(name));

@@ -42,8 +42,8 @@ impl Client<'_> {
         Ok(key.map(|key: Key| key.id))
     }
 
-    /// Finds the id of the key `public`, if the driver added that key. A key whose name does not start with `tag` is
-    /// ignored, because the account had it before.
+    /// Finds the id of the key `public`, if the driver added that key. If the key's name does not start with `tag`, the
+    /// key was already in the account and is ignored.
     pub(crate) fn find_own_key(&self, tag: &str, public: &str) -> ApiResult<Option<u64>> {
         let Some(fingerprint) = fingerprint(public) else { return self.find_key(tag, public) };
         let key: Option<Key> = optional(self.get(&format!("{KEYS}/{fingerprint}"), "ssh_key"))?;

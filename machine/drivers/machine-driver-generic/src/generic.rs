@@ -59,8 +59,8 @@ impl GenericDriver {
         SocketAddr::new(self.ip_address, self.ssh_port)
     }
 
-    /// Installs the daemons over the ssh session `first`. If the host reboots meanwhile, retries the login until the
-    /// host accepts it, since `first` has already proved that the key works.
+    /// Installs the daemons over the ssh session `first`. If the host reboots meanwhile, retries the login until it
+    /// succeeds. A rejected login is not final, because `first` has already proved that the key works.
     pub(crate) fn install(
         &self,
         first: Shell,

@@ -120,8 +120,8 @@ pub(crate) fn prepare(
     Ok(())
 }
 
-/// Warns about each of our servers in the cluster's network that has a public address but is not behind the firewall,
-/// for example because the user detached it in Hetzner's console.
+/// Warns about our unprotected servers in the cluster's network. A server is unprotected if it has a public address but
+/// is not behind the firewall. For example, the user may have detached the firewall in Hetzner's console.
 pub(crate) fn warn_of_unprotected(api: &Api<'_>, owner: Owner, firewall: &Object) -> ApiResult<()> {
     let Some(network) = api.shared(NETWORK, owner)? else { return Ok(()) };
     let targets = firewall.items("applied_to");

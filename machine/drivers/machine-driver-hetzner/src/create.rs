@@ -103,8 +103,8 @@ pub(crate) fn create(settings: &Hetzner, api: &Api<'_>, launch: &Launch<'_>) -> 
     actions.iter().try_for_each(|action| api.finish(action))
 }
 
-/// Finds or uploads the user's ssh key. A project can hold a key only once, so machines share it: it has no owner, and
-/// `rm` keeps it.
+/// Finds or uploads the user's ssh key. A project cannot hold the same key twice, so machines share the key. No machine
+/// owns the key, and `rm` does not delete it.
 fn users_key(settings: &Hetzner, api: &Api<'_>, launch: &Launch<'_>) -> ApiResult<Object> {
     let material = |line: &str| line.split_whitespace().nth(1).map(str::to_owned);
     let Some(wanted) = material(launch.public_key) else {

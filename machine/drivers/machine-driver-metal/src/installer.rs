@@ -114,8 +114,8 @@ pub(crate) fn pin(found: &Found, machine: &MachineDir) -> Result<(), DriverError
         .map_err(|error| failed().source(error))
 }
 
-/// Returns whether the installer has the pinned host key, which means that it has not rebooted since it wrote the disk.
-/// Each boot of the installer has a new key.
+/// Returns whether the installer still has the pinned host key. The installer gets a new key at each boot, so a match
+/// means that the computer has not rebooted since its disk was written.
 pub(crate) fn is_pinned(found: &Found, machine: &MachineDir) -> bool {
     let pinned = HostKey::from_known_hosts(
         &std::fs::read_to_string(machine.dir.join(KNOWN_HOSTS)).unwrap_or_default(),

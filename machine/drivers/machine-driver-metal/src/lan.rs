@@ -48,7 +48,8 @@ impl Lan {
         Ok(Self { server: None, interface: interface.map(str::to_owned), login_key })
     }
 
-    /// Starts or reuses the PXE server that offers this release's installer to the computers that the user picks.
+    /// Starts the PXE server, or reuses the running server. The server offers this release's installer to the computers
+    /// that the user picks.
     pub(crate) fn serving(store: &Path, interface: &str, release: PathBuf) -> Result<Arc<Self>, DriverError> {
         let mut shared = SERVING.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(lan) = shared.upgrade() {
@@ -61,8 +62,8 @@ impl Lan {
         Ok(lan)
     }
 
-    /// Finds the installer on the computer with this MAC address. Also queries `hint` and the address that the PXE
-    /// server saw, because a firewall may drop the answers to a broadcast.
+    /// Finds the installer on the computer with this MAC address. A firewall may drop the answers to a broadcast, so
+    /// two addresses are also queried directly: `hint`, and the address at which the PXE server saw the computer.
     pub(crate) fn find(&self, mac: Mac, hint: Option<Ipv4Addr>) -> Result<Option<Found>, DriverError> {
         let seen = self.server.as_ref().and_then(|server| server.computer(mac)?.address);
         let mut found = self.search(hint.into_iter().chain(seen))?;

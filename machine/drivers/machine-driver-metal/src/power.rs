@@ -118,8 +118,8 @@ pub(crate) fn wait_until(
     }
 }
 
-/// Searches the network for a cluster member that has moved, and records its new address if the host there has the
-/// pinned ssh key. Returns whether the address was changed.
+/// Searches the network for a cluster member whose address has changed. The new address is recorded only if the host at
+/// that address has the pinned ssh key. Returns whether a new address was recorded.
 fn follow(computer: &mut Computer, machine: &MachineDir) -> bool {
     let id = machine.id.simple().to_string();
     let hints = swarm_node::search::members(None).unwrap_or_default();

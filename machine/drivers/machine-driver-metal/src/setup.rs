@@ -73,8 +73,8 @@ impl Setup {
         self.wait_for_first_boot(computer, session)
     }
 
-    /// Returns whether a reinstallation may be done by letting the installed system reset itself. Returns false if the
-    /// flags name an interface or a disk, which requires booting the installer.
+    /// Returns whether the computer may be reinstalled by letting its installed system reset itself. If the flags name
+    /// an interface or a disk, the computer must boot the installer instead, and the result is false.
     fn may_reset(&self) -> bool {
         self.options.interface.is_none() && self.options.disk.is_none()
     }

@@ -64,8 +64,8 @@ pub(crate) fn create(api: &Api<'_>, launch: &Launch<'_>) -> ApiResult<()> {
     Ok(forget(machine, UPLOAD)?)
 }
 
-/// Adds a random number generator to the VM, and only warns if that fails. Before Proxmox VE 8.4 only root may add the
-/// device, and a machine can boot without it, so this is separate from the request that creates the VM.
+/// Adds a random number generator to the VM. This request is separate from the VM's creation, because before Proxmox VE
+/// 8.4 only root may add the device. A failure causes only a warning, since the machine can boot without the device.
 fn add_rng(api: &Api<'_>, config_path: &str) -> ApiResult<()> {
     let device = [("rng0", "source=/dev/urandom".to_owned())];
     match api.call.retry(|| api.send::<IgnoredAny>("PUT", config_path, &device)) {

@@ -172,8 +172,8 @@ fn command_line(release: &str, user: &str, arch: Arch, accel: &Verdict) -> Strin
     line.trim().to_owned()
 }
 
-/// Adds the channels for control, console and reports. Reports go to a file, which never blocks the guest and which a
-/// later command can read from the start.
+/// Adds the channels for control, console and reports. Reports go to a file, so the guest never blocks on them, and a
+/// later command can read them from the beginning.
 fn control(args: &mut Arguments, accel: &Verdict, transport: Transport) {
     for (id, socket) in [("control", files::CONTROL), ("query", files::QUERY)] {
         args.pair("-chardev", format!("socket,id={id},path={socket},server=on,wait=off"));

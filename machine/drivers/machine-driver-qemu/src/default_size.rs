@@ -3,8 +3,8 @@
 const MAX_CPUS: u32 = 4;
 /// The largest default memory in MiB.
 const MAX_MEMORY: u64 = 4096;
-/// The default memory size is rounded up to a multiple of this many MiB. A machine also gets at most one default CPU
-/// for each such amount of memory.
+/// The step for default sizes, in MiB. The default memory size is rounded up to a multiple of this step. By default, a
+/// machine also gets at most one CPU per step of memory.
 const STEP: u32 = 512;
 
 pub(crate) struct DefaultSize {

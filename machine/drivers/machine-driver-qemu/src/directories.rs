@@ -149,8 +149,8 @@ pub(crate) fn plug_in(qmp: &mut Qmp, machine: &MachineDir, directory: &Directory
     Ok(())
 }
 
-/// Removes a directory's serial port from a running machine. The port may be absent, if its directory was missing at
-/// the start.
+/// Removes a directory's serial port from a running machine. A missing port is not an error: no port exists if the
+/// directory was missing when the machine started.
 pub(crate) fn unplug(qmp: &mut Qmp, machine: &MachineDir, number: u32) -> Result<(), DriverError> {
     let deadline = Instant::now() + LIMIT;
     for command in ["device_del", "chardev-remove"] {

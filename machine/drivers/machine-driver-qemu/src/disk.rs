@@ -49,7 +49,7 @@ pub(crate) fn grow(qmp: &mut Qmp, machine: &MachineDir, size: u64) -> Result<(),
     })
 }
 
-/// Copies the disk, as it is at this moment, into the new file `to`, which is removed if that fails.
+/// Copies the disk's current contents into the new file `to`. If the copy fails, `to` is removed.
 pub(crate) fn copy(session: &Session<'_>, to: &Path) -> Result<(), DriverError> {
     let machine = session.place;
     let copied = match connect(machine, files::CONTROL)? {

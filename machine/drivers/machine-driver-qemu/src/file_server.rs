@@ -1,5 +1,5 @@
 //! Starts the file server behind a machine's virtiofs device. The server connects to QEMU by itself, and exits when
-//! QEMU does. This module does not know which files it serves.
+//! QEMU does. This module does not know which files the server provides.
 
 use std::ffi::OsString;
 use std::fs::{self, OpenOptions};

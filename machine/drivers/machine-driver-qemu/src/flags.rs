@@ -221,7 +221,8 @@ fn parse_ports(text: &str) -> Result<(u16, u16), DriverError> {
     }
 }
 
-/// Returns `word`, or an empty string if it is the default, so that old records stay unchanged.
+/// Returns `word`, or an empty string if `word` equals `default`. Representing the default as an empty string keeps old
+/// machine records unchanged.
 fn word_unless(word: &str, default: &str) -> String {
     if word == default { String::new() } else { word.to_owned() }
 }

@@ -1,6 +1,6 @@
 //! Opens port forwards in a running QEMU. QEMU itself binds each port, so there is no race between choosing and
-//! binding. QEMU cannot listen on IPv6: such a forward is only checked here, and served by the machine's companion
-//! process.
+//! binding. QEMU cannot listen on IPv6, so the machine's companion process serves IPv6 forwards, and this module only
+//! checks them.
 //!
 //! If a recorded port is in use, another port is chosen and a warning is printed. A port that the user chose is never
 //! changed.

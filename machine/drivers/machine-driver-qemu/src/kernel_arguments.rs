@@ -1,9 +1,9 @@
 //! Handles the kernel arguments that a machine's config requests.
 //!
 //! Only QEMU's `-append` option can set these arguments, and it cannot change while QEMU runs, even if the machine is
-//! reset. A machine that lacks the arguments on its first boot therefore reports them and shuts down (see
-//! `hostos-init`). The driver stores them, starts the machine again, and passes them at every later start. A machine
-//! that repeats the request is not started a third time.
+//! reset. So if the arguments are missing at the first boot, the machine reports which arguments it needs and shuts
+//! down (see `hostos-init`). The driver stores them, starts the machine again, and passes them at every later start. A
+//! machine that repeats the request is not started a third time.
 
 use hostos_config::KernelArguments;
 use machine_core::driver::{DriverError, ErrorKind, Event, Session};

@@ -145,7 +145,8 @@ impl Hypervisor for Kind {
         Ok(RunningQemu::claim(machine)?.map(|inner| Box::new(InRange { inner, range }) as _))
     }
 
-    /// Imports a machine's settings, dropping those that name a program, a file or a device of the other workstation.
+    /// Imports a machine's settings. A setting is dropped if it names a program, a file or a device on the exporting
+    /// workstation.
     fn import(
         &self,
         name: &MachineName,

@@ -3,8 +3,8 @@
 //! Only cancellation is polled. The kernel signals when the report file or the console log grows, and QEMU's socket
 //! closes when QEMU exits.
 //!
-//! Reports go to a file, not to a socket: the guest never blocks, and a resumed `create`, `inspect` and `logs` read
-//! them from the start.
+//! Reports go to a file, not to a socket: the guest never blocks, and later commands (`inspect`, `logs` or a resumed
+//! `create`) can read the reports from the beginning.
 
 use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom};
@@ -39,8 +39,8 @@ pub(crate) enum Outcome {
     Restart(KernelArguments),
 }
 
-/// Waits until the machine is ready, allowing `ready_limit` after each new stage. With `silence_limit`, gives up early
-/// on a machine that prints and reports nothing.
+/// Waits until the machine is ready. The `ready_limit` timeout restarts at each new boot stage. If `silence_limit` is
+/// set, gives up early when the machine produces neither console output nor reports.
 pub(crate) fn wait(
     session: &Session<'_>,
     qmp: &mut Qmp,

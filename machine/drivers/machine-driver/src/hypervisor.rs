@@ -36,7 +36,8 @@ pub trait Hypervisor {
         false
     }
 
-    /// Claims the machine's process for its port forwarder. `None` if it does not run or is claimed already.
+    /// Claims the machine's process for the port forwarder. Returns `None` if the process is not running or is already
+    /// claimed.
     fn claim(
         &self,
         machine: &MachineDir,

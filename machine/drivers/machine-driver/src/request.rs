@@ -43,8 +43,8 @@ pub trait Workstation {
         None
     }
 
-    /// Returns whether `--hostos` requests our image. A driver that cannot boot the image starts a Linux distribution,
-    /// which `create` then replaces.
+    /// Returns whether `--hostos` requests our image. If a driver cannot boot that image, it starts a Linux
+    /// distribution instead, and `create` then replaces the distribution with our image.
     fn wants_hostos(&self) -> bool {
         false
     }
@@ -54,8 +54,8 @@ pub trait Workstation {
         None
     }
 
-    /// Adds a release for this architecture to the store, like [`Self::release`]. The default architecture is the
-    /// requested release's, or else the workstation's.
+    /// Adds a release for this architecture to the store, like [`Self::release`]. If `arch` is `None`, uses the
+    /// architecture of the requested release, or else the workstation's architecture.
     fn release_for(
         &self,
         requested: Option<&str>,

@@ -1,5 +1,5 @@
-//! A mock of DigitalOcean. It models droplets that are invisible at first, one action at a time, shutdowns that
-//! complete before the droplet is off, unique keys, images imported from a URL, and pagination.
+//! A mock of DigitalOcean, with unique keys, image imports from a URL, and pagination. A new droplet is invisible at
+//! first, and a droplet runs only one action at a time. A shutdown action completes before the droplet is off.
 
 mod cluster;
 

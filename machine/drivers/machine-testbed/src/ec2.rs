@@ -1,6 +1,6 @@
-//! A mock of EC2 and of the instance metadata service. It models signatures, client tokens, new resources that are
-//! unknown at first, terminated instances that stay listed, groups in use, a new public address at each start, and
-//! pagination.
+//! A mock of EC2 and of the instance metadata service. It models signatures, client tokens, security groups that are in
+//! use, and pagination. New resources are unknown at first, and terminated instances stay listed. An instance gets a
+//! new public address at each start.
 
 mod images;
 

@@ -1,5 +1,5 @@
-//! A mock of Hetzner Cloud. It models unique names, servers that are locked during an action and are briefly `off` when
-//! new, shutdowns that succeed before the server is off, actions that fail with HTTP 200, and pagination.
+//! A mock of Hetzner Cloud, with unique names and pagination. A server is locked during an action, and a new server is
+//! briefly `off`. A shutdown succeeds before the server is off. An action can fail even though the HTTP status is 200.
 
 mod cluster;
 
@@ -11,7 +11,8 @@ use crate::{Host, Request, Response, SECRET, Service};
 
 /// The page size, which is small so that clients must follow pages.
 const PAGE: usize = 2;
-/// The offset from a server's id to the id of the action that applies its firewall. Applying firewall 13 fails.
+/// The offset that is added to a server's id to get the id of its `apply_firewall` action. The mock makes that action
+/// fail if the firewall's id is 13.
 const APPLY_FIREWALL: u64 = 1000;
 /// The id of the arm64 image. Other ids below 1000 are images for x86.
 const ARM_IMAGE: u64 = 64;

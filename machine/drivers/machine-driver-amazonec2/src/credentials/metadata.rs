@@ -1,5 +1,4 @@
-//! Fetches credentials from the metadata service of the ECS or EKS container, or the EC2 instance, that rmachine runs
-//! in.
+//! Fetches credentials from a metadata service, when rmachine runs in an ECS or EKS container or on an EC2 instance.
 
 use std::time::Duration;
 
@@ -67,8 +66,8 @@ impl Chain<'_> {
         Ok(found.map(|response| response.json()).transpose()?)
     }
 
-    /// Returns the URL of the instance metadata service. With a custom EC2 endpoint, the metadata service is used only
-    /// if the user configures its endpoint too.
+    /// Returns the URL of the instance metadata service. If the user sets a custom EC2 endpoint, the metadata service
+    /// is used only if a metadata endpoint is set too.
     fn instance_service(&self) -> Option<String> {
         if is_true(variable("AWS_EC2_METADATA_DISABLED")) {
             return None;

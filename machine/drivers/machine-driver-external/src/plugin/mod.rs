@@ -93,8 +93,8 @@ fn encode_flags(mut values: FlagValues) -> Value {
     Value::Interface("*rpcdriver.RPCFlags".into(), flags.into())
 }
 
-/// Rejects flags that would boot boot2docker. Hypervisor plugins boot it unless they are given another image or a
-/// machine to clone.
+/// Fails if the machine would run boot2docker with these flags. Hypervisor plugins use boot2docker unless they are
+/// given another image or a machine to clone.
 fn reject_boot2docker(values: &FlagValues) -> Result<(), DriverError> {
     let find = |suffix: &str, is_set: bool| {
         values.iter().find(|(name, value)| {

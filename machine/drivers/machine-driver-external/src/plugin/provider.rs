@@ -165,8 +165,8 @@ fn server_state(connection: &mut Connection<'_>) -> Result<State, DriverError> {
     })
 }
 
-/// Adds the addresses and ports that the plugin reports to `server`. Errors that the plugin returns are ignored,
-/// because its queries fail until the server has an address.
+/// Queries the plugin for addresses and ports, and stores them in `server`. The plugin's errors are ignored, because
+/// these queries fail until the server has an address.
 fn add_endpoints(connection: &mut Connection<'_>, server: &mut Server) -> Result<(), DriverError> {
     let mut get =
         |method| connection.try_call(method, &Value::empty()).map(|reply| reply.unwrap_or(Value::Nil));
