@@ -7,7 +7,7 @@ use serde::Serialize;
 
 use crate::wire::{self, HEADER, Kind};
 
-/// The number of bytes queued for a slow client at which the shim stops reading the session's output.
+/// The limit on the bytes queued for a slow client. At this limit, the shim stops reading the session's output.
 pub(crate) const BACKLOG: usize = 1024 * 1024;
 
 pub(crate) struct Connection {

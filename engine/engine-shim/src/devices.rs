@@ -29,7 +29,8 @@ pub(crate) fn mount_dev(root: &SafeRoot) -> Result<OwnedFd, Failure> {
     Ok(dev)
 }
 
-/// Creates the nodes and links. For each name, a mount overrides a `--device`, which overrides the standard entry.
+/// Creates the device nodes and links in `/dev`. If names collide, a mount takes precedence over a `--device`, and a
+/// `--device` takes precedence over the standard entry.
 pub(crate) fn populate(spec: &Spec, root: &SafeRoot, dev: &OwnedFd) -> Result<(), Failure> {
     // Terminals always come from the container's own devpts.
     for device in spec.devices.iter().filter(|device| device.path != "/dev/ptmx") {

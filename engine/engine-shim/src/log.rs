@@ -19,9 +19,9 @@ use crate::timestamp::Clock;
 
 /// The maximum number of bytes of a line that are written as one entry.
 const LONGEST: usize = 16 * 1024;
-/// The maximum length of a pod's log line that is buffered, so that its parts can be written consecutively. The parts
-/// must stay together because kubelet joins a part with whichever entry follows it, even if that entry belongs to the
-/// other stream.
+/// The limit up to which a pod's log line is buffered. Buffering lets the parts of a long line be written
+/// consecutively. The parts must stay together because kubelet joins a part with whichever entry follows it, even if
+/// that entry belongs to the other stream.
 const LONGEST_POD_LINE: usize = 16 * LONGEST;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -222,7 +222,8 @@ impl LogFile {
     }
 }
 
-/// Appends one entry in the CRI's format. Drops a terminal's carriage return with the newline, as containerd does.
+/// Appends one entry in the CRI's format. If the line ends in CRLF, as a terminal's output does, the carriage return is
+/// dropped. containerd does the same.
 fn cri_entry(out: &mut Vec<u8>, clock: &mut Clock, stream: Stream, line: &[u8]) {
     let complete = line.strip_suffix(b"\n").map(|text| text.strip_suffix(b"\r").unwrap_or(text));
     clock.write_next(out);

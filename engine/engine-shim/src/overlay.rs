@@ -13,14 +13,14 @@ use crate::sys;
 /// hold a renamed directory in full, not a redirect to a lower layer.
 const FIXED_OPTIONS: [(&str, &str); 3] = [("redirect_dir", "off"), ("metacopy", "off"), ("index", "off")];
 
-/// Mounts an overlay with `upper` on top of `lower` (topmost first). `volatile` skips every sync, so reuse a volatile
-/// layer only if there has been no power loss since, or if losing data is acceptable.
+/// Mounts an overlay with `upper` on top of `lower` (topmost first). `volatile` skips every sync, so a power loss can
+/// lose data in `upper`. After a power loss, reuse that layer only if losing data is acceptable.
 pub fn mount(lower: &[PathBuf], upper: &Path, work: &Path, volatile: bool) -> io::Result<OwnedFd> {
     mount_with(lower, upper, work, volatile, true)
 }
 
-/// Mounts the overlay. Falls back to `mount(2)`, which changes the caller's mount namespace, only if `may_attach` is
-/// set.
+/// Mounts the overlay. The fallback to `mount(2)` changes the caller's mount namespace, so it is used only if
+/// `may_attach` is set.
 pub(crate) fn mount_with(
     lower: &[PathBuf],
     upper: &Path,

@@ -91,9 +91,9 @@ impl SafeRoot {
 
     /// Returns a handle to the mount point for `source`, and creates the mount point if it is missing.
     ///
-    /// Symbolic links are followed, except when a network file in `/etc` is itself a link. Such a link usually points
-    /// into `/run`. If it were followed, a later mount on `/run` would hide the file, and a build would leave a mount
-    /// point in its layer.
+    /// Symbolic links are followed, except when `path` is one of the `NETWORK_FILES` in `/etc` and is itself a link.
+    /// Such a link usually points into `/run`. If it were followed, a later mount on `/run` would hide the file, and a
+    /// build would leave a mount point in its layer.
     pub fn make_mount_point(&self, path: &str, source: BorrowedFd<'_>) -> io::Result<OwnedFd> {
         if sys::fstat(source)?.st_mode & libc::S_IFMT == libc::S_IFDIR {
             self.make_directory(path)

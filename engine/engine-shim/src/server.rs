@@ -27,8 +27,8 @@ const REMEMBERED: usize = 256;
 /// The delay between the program's start and the shim's move out of the engine's cgroup. The move is delayed because it
 /// can take ten milliseconds, which is longer than a short program runs.
 const LEAVE_SERVICE_AFTER: Duration = Duration::from_millis(100);
-/// How long a container that was prepared but not started waits for a new engine after its engine has gone. The
-/// container is then killed.
+/// How long the shim waits for a new engine if its engine goes away between preparing and starting the container. After
+/// this time, the container is killed.
 const UNCLAIMED: Duration = Duration::from_secs(10);
 const STORE_RETRY: Duration = Duration::from_secs(1);
 const BUFFER: usize = 256 * 1024;
@@ -127,9 +127,9 @@ impl Server {
 
     /// Stores the exit status in the state directory.
     ///
-    /// While the write fails, for example on a full `/run`, the shim keeps running and serves the status itself.
-    /// Otherwise a restarted engine would report that the container was killed. The shim stops retrying when an engine
-    /// has received the status and removed the state directory.
+    /// If the write fails, for example on a full `/run`, the shim keeps running, retries the write and serves the
+    /// status itself. Otherwise a restarted engine would report that the container was killed. The shim stops retrying
+    /// when an engine has received the status and removed the state directory.
     fn store_exit(&mut self) {
         let Some(exit) = &self.sessions[MAIN].exit else { return };
         self.store_exit_at = match status::store_exit(exit) {

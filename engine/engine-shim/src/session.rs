@@ -24,7 +24,8 @@ const TERMINAL_GRACE: Duration = Duration::from_millis(250);
 /// exited. dockerd waits equally long.
 const CHILDREN_GRACE: Duration = Duration::from_secs(2);
 
-/// How long a session without a terminal outlasts its process, while other processes hold its output open.
+/// How long a session lasts after its process has exited, if other processes still hold its output open. This applies
+/// to sessions without a terminal.
 #[derive(Clone, Copy)]
 pub(crate) enum Linger {
     No,

@@ -67,8 +67,8 @@ fn set_options(mount: &Mount, tree: &OwnedFd) -> io::Result<()> {
     Ok(())
 }
 
-/// Returns true if the mount targets a path in `/proc` that may be mounted over, and false if its target is outside
-/// `/proc`. Any other target in `/proc` is an error, because a mount there would defeat the masking of paths.
+/// Checks whether the mount may cover a path in `/proc`. Returns true for a permitted target in `/proc`, and false for
+/// a target outside `/proc`. Any other target is an error, because a mount there would defeat the masking of paths.
 fn may_cover_proc(mount: &Mount, source_is_proc: impl Fn() -> bool) -> Result<bool, Failure> {
     let why = match lexical(&mount.target).as_str() {
         "/proc" if source_is_proc() => return Ok(true),

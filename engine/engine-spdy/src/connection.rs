@@ -159,7 +159,8 @@ async fn next_message(
     }
 }
 
-/// Returns whether the next chunk starts a message, and the chunk itself. Answers control frames while waiting.
+/// Reads the next chunk, and returns it with a flag that is true if the chunk starts a message. Answers control frames
+/// while waiting.
 async fn next_piece(reader: &mut websocket::Reader, sender: &Sender) -> io::Result<(bool, Vec<u8>)> {
     loop {
         match reader.next().await? {

@@ -13,7 +13,8 @@ const RECONNECT_DELAY: Duration = Duration::from_millis(100);
 const RESTART_DELAY: Duration = Duration::from_secs(5);
 
 impl Swarm {
-    /// Runs until it is cancelled, and passes on each event of the swarm as a line of JSON.
+    /// Keeps fleetd running while the node is in a swarm, and passes each swarm event to `on_event` as a line of JSON.
+    /// Runs until it is cancelled.
     pub async fn supervise(&self, on_event: impl Fn(&[u8])) {
         loop {
             match self.follow_events(&on_event).await {

@@ -244,8 +244,8 @@ pub struct Cgroup {
     pub v2: Option<PathBuf>,
     /// The cgroup's path from the root of each hierarchy, such as `/docker/ID`.
     pub path: String,
-    /// The `tasks` or `cgroup.procs` files that the shim joins once the program runs, so that it survives a stop of the
-    /// engine's service.
+    /// The `tasks` or `cgroup.procs` files of the cgroups that the shim moves to once the program runs. The move lets
+    /// the shim survive when the engine's service is stopped.
     pub shim_files: Vec<PathBuf>,
 }
 

@@ -35,9 +35,9 @@ pub use version::built_from;
 /// The number of threads that serve requests. Few are needed, because the kernel, the shims and the blocking pool do
 /// the actual work.
 const WORKERS: usize = 2;
-/// The maximum number of threads for blocking file I/O. Idle threads exit. Each followed log or stalled upload occupies
-/// a thread, so the limit is higher than the maximum number of connections, which keeps clients from exhausting the
-/// pool.
+/// The maximum number of threads for blocking file I/O. Idle threads exit. A client occupies a thread while it follows
+/// a log or stalls an upload. The limit is higher than the maximum number of connections, so that clients cannot
+/// exhaust the pool.
 const BLOCKING: usize = 2 * listen::CONNECTIONS + 512;
 
 /// Runs the engine until it is signalled to stop.

@@ -120,8 +120,8 @@ pub(crate) fn open(config: &Config) -> anyhow::Result<Vec<Listener>> {
     Ok(open)
 }
 
-/// Adds IPv6 listeners for sockets on 0.0.0.0, as dockerd does, because some servers have only IPv6. A firewall may not
-/// cover IPv6, so only sockets that verify their clients get such a listener.
+/// Adds an IPv6 listener for each socket on 0.0.0.0, as dockerd does, because some servers have only IPv6. Sockets that
+/// do not verify their clients are skipped, because a firewall might not cover IPv6.
 fn add_ipv6(open: &mut Vec<Listener>) {
     let twin = |listener: &Listener| {
         let Listener::Tcp(socket, Some(acceptor)) = listener else { return None };

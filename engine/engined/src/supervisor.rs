@@ -1,5 +1,5 @@
-//! Implements systemd's socket activation and its readiness and stopping notifications. An engine that was started by
-//! hand uses neither.
+//! Implements two systemd protocols: socket activation, and the notifications that the engine is ready or stopping. An
+//! engine that was started by hand uses neither protocol.
 
 use std::net::TcpListener;
 use std::os::fd::OwnedFd;

@@ -16,8 +16,8 @@ pub(crate) const ARCH: &str = if cfg!(target_arch = "aarch64") { "arm64" } else 
 
 static SOURCE: OnceLock<(Option<&str>, Option<&str>)> = OnceLock::new();
 
-/// Sets the commit that the program was built from, and its date in seconds since 1970. `main` passes them in, because
-/// compiling them into this library would rebuild it at each commit.
+/// Records the commit that the program was built from, and the commit's date in seconds since 1970. `main` passes these
+/// values in, so that this library need not be recompiled at each commit.
 pub fn built_from(commit: Option<&'static str>, seconds: Option<&'static str>) {
     SOURCE.get_or_init(|| (commit, seconds));
 }
@@ -32,8 +32,8 @@ pub(crate) fn commit() -> &'static str {
     SOURCE.get().and_then(|(commit, _)| *commit).unwrap_or("unknown")
 }
 
-/// Returns the build time in RFC 3339. This is the commit's date, so that builds are reproducible, or the program
-/// file's time if the commit is unknown.
+/// Returns the build time in RFC 3339. To keep builds reproducible, this is the commit's date. If the commit is
+/// unknown, the timestamp of the program's file is used instead.
 pub(crate) fn build_time() -> String {
     let named = SOURCE.get().and_then(|(_, seconds)| (*seconds)?.parse().ok());
     let since = named.map(Duration::from_secs).or_else(|| file_time()?.duration_since(UNIX_EPOCH).ok());

@@ -86,8 +86,8 @@ impl Cgroup {
         Some((column(&used, 0)? - inactive).max(0.0))
     }
 
-    /// Returns the disk I/O. A unit without limits has no I/O controller, so for such a unit the counters of its
-    /// processes and their exited children are summed instead.
+    /// Returns the disk I/O. A unit without limits has no I/O controller. In that case, the result is summed from the
+    /// counters of the unit's processes, which include their exited children.
     fn disk_io(&self) -> Option<f64> {
         let Some(text) = self.file("io.stat") else {
             let total =

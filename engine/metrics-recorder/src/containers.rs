@@ -36,8 +36,8 @@ impl Container {
 
 pub(crate) struct Engine {
     socket: PathBuf,
-    /// The known containers, by ID. A container is inspected once per run, and is still measured while the engine is
-    /// down.
+    /// The known containers, by ID. A container is inspected only once after each of its starts. This cache also lets
+    /// containers be measured while the engine is down.
     known: Mutex<BTreeMap<String, Container>>,
     /// Returns the engine's change counter. Present only if the engine runs in this process.
     revision: Option<Box<dyn Fn() -> u64 + Send + Sync>>,

@@ -11,7 +11,8 @@ use crate::scrape::{self, Scrape};
 use crate::units::{self, Unit};
 use crate::usage::Usage;
 
-/// A subject's kind and name. A container that replaces another container of the same name continues its history.
+/// The kind and name of a measured machine, unit or container. If a new container reuses the name of an old container,
+/// it continues the old container's history.
 pub(crate) type Key = (Kind, String);
 pub(crate) const MACHINE: Key = (Kind::Machine, String::new());
 

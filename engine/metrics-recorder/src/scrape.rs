@@ -1,8 +1,8 @@
 //! Fetches the metrics that workloads export.
 //!
 //! Each request goes to the loopback interface inside the workload's own network namespace. No port needs to be
-//! published, and a task on an overlay network is reached like any other. It also means that an autoscaling policy
-//! cannot name a host to scrape.
+//! published, and a task on an overlay network is reached like any other. Because the address is always the loopback,
+//! an autoscaling policy cannot name a host to scrape.
 
 use std::fs::File;
 use std::time::{Duration, Instant};

@@ -84,8 +84,8 @@ impl Board {
         next
     }
 
-    /// Records an event if a row has changed. If the row's source does not say when the current state began, also sets
-    /// that time to when the state was first seen.
+    /// Records an event if a row has changed. Also fills in `status.since` if the row's source did not provide it,
+    /// using the time at which the dashboard first saw the current state.
     fn record_changes(&mut self, old: Option<&Row>, row: &mut Row, now: Option<Millis>) {
         let status = &mut row.status;
         if let Some(old) =

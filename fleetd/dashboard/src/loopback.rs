@@ -49,8 +49,8 @@ impl Loopback {
         Self::bind_on(None, port, topology, write).await
     }
 
-    /// Opens the port like [`Self::bind`], and adds links to the ports of containers. With `write`, it also adds
-    /// buttons that start machines.
+    /// Opens the port like [`Self::bind`]. If `workstation` is given, the page also links to the ports of containers.
+    /// If `write` is set too, the page has buttons that start machines.
     ///
     /// # Errors
     /// The port cannot be opened.

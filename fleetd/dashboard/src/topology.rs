@@ -37,8 +37,8 @@ pub struct Topology {
     pub notice: String,
 }
 
-/// A callback that finds out why a machine's engine does not answer. It returns `None` if the machine seems to be
-/// running, and may block.
+/// A callback that finds out why a machine's engine does not answer. The callback may block. It returns `None` if the
+/// machine seems to be running.
 pub type Probe = Arc<dyn Fn() -> Option<Status> + Send + Sync>;
 
 /// A machine, and how to reach it.

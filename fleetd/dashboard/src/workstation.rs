@@ -1,5 +1,5 @@
-//! The information and actions that only the workstation that owns the machines can provide. They are not available on
-//! a cluster member.
+//! Information and actions that require the workstation that owns the machines. They are not available if the dashboard
+//! runs on a cluster member.
 
 use std::net::SocketAddr;
 

@@ -139,8 +139,8 @@ impl Lines<'_> {
         line.end()
     }
 
-    /// Returns the name of the image that the container was created from, or the image's ID if that name no longer
-    /// refers to it.
+    /// Returns the name of the container's image. If that name no longer refers to the same image, returns the image's
+    /// ID instead.
     fn shown_image<'r>(&mut self, record: &'r Record) -> &'r str {
         let name = &record.config.image;
         let store = self.d.image_store();

@@ -13,8 +13,8 @@ use tokio::sync::mpsc;
 
 use super::call::{ApiResult, Call};
 
-/// The number of bytes queued for a slow client above which progress bar updates are dropped. Build output is dropped
-/// only at a higher limit.
+/// The queue limit for progress bars, in bytes. If more than this is queued for a slow client, progress bar updates are
+/// dropped. Build output is dropped only at a higher limit.
 const MAX_BEFORE_BARS: usize = 64 << 10;
 const MAX_BEFORE_OUTPUT: usize = 64 << 20;
 

@@ -22,7 +22,8 @@ pub(super) fn list(container: &Container, args: &str) -> Result<Value> {
     Ok(json!({ "Processes": rows, "Titles": titles }))
 }
 
-/// Runs the host's ps, if there is one, for arguments that the engine does not implement itself.
+/// Runs the host's `ps`, and fails if the host has none. This is the fallback for arguments that the engine does not
+/// implement itself.
 fn run_ps(args: &str, pids: &[i32]) -> Result<Value> {
     // Another column under the title PID would be taken for it.
     let renamed =

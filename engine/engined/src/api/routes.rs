@@ -14,8 +14,8 @@ use super::{
     node, registry, stats, streams, swarm, system, transfer, volumes, websocket, workstation,
 };
 
-/// Defines a route. `module::function` is called with the daemon and the call. `module::function(name)` also gets the
-/// placeholder's value.
+/// Defines a route. A handler written as `module::function` receives the daemon and the `Call`. A handler written as
+/// `module::function(name)` also receives the value of the path's placeholder.
 macro_rules! route {
     ($method:literal, $path:literal, $module:ident::$function:ident) => {
         Route::new($method, $path, |daemon, call, _| Box::pin($module::$function(daemon, call)))

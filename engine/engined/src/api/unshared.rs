@@ -1,6 +1,6 @@
-//! Warns a client when the source of a bind mount is not shared with the machine that runs the engine. This concerns
-//! clients on the workstation and clients in a container. The new container would get an empty directory, and its data
-//! would not be where the user expects.
+//! Warns a client when the source of a bind mount is not shared with the engine's machine. The client may be on the
+//! workstation or in a container. With an unshared source, the new container gets an empty directory, and its data is
+//! not where the user expects.
 
 use std::path::Path;
 

@@ -1,5 +1,5 @@
-//! Handles `/_node/workstation`, which is called by the companion process that opens a local machine's ports on the
-//! workstation. `engine_daemon::workstation` describes the purpose of the calls.
+//! Handles `/_node/workstation`. The caller is the companion process, which runs on the workstation and opens a local
+//! machine's ports there. `engine_daemon::workstation` describes the purpose of the calls.
 
 use std::sync::Arc;
 

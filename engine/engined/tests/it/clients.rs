@@ -1,5 +1,5 @@
-//! Runs Docker's Python clients against engined: the SDK with `tests/clients`, and docker-compose with the projects
-//! beside it.
+//! Runs Docker's Python clients, the SDK and docker-compose, against engined. The SDK's tests and the compose projects
+//! are in `tests/clients`.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -161,8 +161,8 @@ fn compose_runs_a_project_with_everything() {
     }
 }
 
-/// Tests that docker-compose 1 can recreate a changed service. To do so, it reads image fields that newer clients
-/// ignore.
+/// Tests that docker-compose 1 can recreate a changed service. For that, docker-compose 1 reads image fields that newer
+/// clients ignore.
 #[test]
 fn compose_makes_a_changed_service_anew() {
     let Some((engine, packages)) = set_up() else { return };

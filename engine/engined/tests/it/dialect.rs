@@ -181,7 +181,8 @@ impl Bench {
         })
     }
 
-    /// Runs a command in the context with the current client. Returns whether it succeeded, and its output.
+    /// Runs a shell command in the directory of the build context, with the current Docker client. Returns whether the
+    /// command succeeded, and its output.
     fn shell(&self, line: &str) -> (bool, String) {
         let done = self.workstation.shell(&format!("cd c; exec 2>&1; {line}")).output().unwrap();
         (done.status.success(), String::from_utf8_lossy(&done.stdout).into_owned())

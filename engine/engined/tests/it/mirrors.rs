@@ -1,5 +1,5 @@
-//! Tests `--registry-mirror` end to end. A registry on the engine's loopback poses as Docker Hub, through an
-//! `/etc/hosts` and a root certificate in the engine's mount namespace.
+//! Tests `--registry-mirror` end to end. A registry on the engine's loopback poses as Docker Hub. To make that work,
+//! the engine's mount namespace has its own `/etc/hosts` and a root certificate for that registry.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;

@@ -24,7 +24,8 @@ use crate::workstation;
 
 /// The interval between checks for orphaned containers that have exited.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
-/// How long the process waits for a new container before it exits, once it has no containers left.
+/// How long the process waits for a new container after its last container has gone. If none arrives, the process
+/// exits.
 const LINGER: Duration = Duration::from_secs(5);
 
 /// Runs the resolver process. Its standard input is the listening socket.

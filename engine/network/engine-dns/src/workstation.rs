@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use engine_net::dual_stack::{DnsServer, Interception, Names, PrivateLink, Reverse, Subnet};
 
-/// The key of the entry with which the engine tells the resolver to serve the workstation's names. No container id can
-/// equal this key.
+/// The key of a special entry, which tells the resolver to serve the workstation's names. No container id can equal
+/// this key.
 pub(crate) const KEY: &str = "workstation";
 
 /// The addresses of QEMU's user network.
@@ -28,8 +28,8 @@ pub(crate) struct Served {
     _guards: [PrivateLink; 2],
 }
 
-/// Starts the name server. Also stops neighbouring hosts from routing into QEMU's network, because QEMU forwards
-/// datagrams from any source to the workstation's loopback.
+/// Starts the name server. Also stops neighbouring hosts from routing into QEMU's network. They could otherwise reach
+/// the workstation's loopback, because QEMU forwards datagrams there regardless of their source.
 pub(crate) fn serve() -> io::Result<Served> {
     let guard = |subnet| PrivateLink::guard(subnet).map_err(io::Error::other);
     let guards = [guard(Subnet::new(INTERCEPTION.server, 24))?, guard(Subnet::new(SERVER6, 64))?];

@@ -51,9 +51,9 @@ impl Protected {
         container.mounts.iter().filter(|it| it.kind == MountType::Image).for_each(|it| self.add(&it.source));
     }
 
-    /// Protects the images that a unit may run. The words of each command that calls Docker count as possible image
-    /// names, except for absolute paths and options. So do the words of an `Environment` setting, if the unit has such
-    /// a command or the setting contains `IMAGE`.
+    /// Protects the images that a unit may run. If a command calls Docker, each of its words counts as a possible image
+    /// name. The words of an `Environment` setting count too, if the setting contains `IMAGE` or any of the unit's
+    /// commands calls Docker. Absolute paths and options are skipped.
     pub fn add_unit(&mut self, text: &str) {
         let text = text.replace("\\\n", " ");
         let settings = || text.lines().filter_map(|line| line.trim_start().split_once('='));
@@ -96,7 +96,7 @@ impl Protected {
     }
 }
 
-/// Returns whether a command line has a word that ends in `docker`, quoted or not, and something after it.
+/// Returns whether a command line contains `docker` followed by whitespace or a quotation mark.
 fn names_docker(command: &str) -> bool {
     let ends_word = |it: char| it.is_whitespace() || "\"'".contains(it);
     command.split("docker").skip(1).any(|rest| rest.starts_with(ends_word))

@@ -1,9 +1,10 @@
 //! Decides who may use a cluster and what they may do. fleetd enforces these decisions. Time and randomness are passed
 //! in as arguments.
 //!
-//! A user's credential is a certificate of the cluster's CA whose serial number is the user's id. Renewals keep that
-//! number, so one revocation ends them all. Unless the user is an administrator, the certificate has the organisational
-//! unit `read-only`: the store and the daemons of earlier releases then take it for a reader's.
+//! A user's credential is a certificate issued by the cluster's CA. The certificate's serial number is the user's id.
+//! Renewals keep that number, so one revocation covers all of the user's certificates. Unless the user is an
+//! administrator, the certificate has the organisational unit `read-only`. The store therefore treats the user as
+//! read-only, and so do daemons of earlier releases.
 //!
 //! | module | decides |
 //! | --- | --- |

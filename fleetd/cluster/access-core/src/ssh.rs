@@ -8,8 +8,8 @@ use time::OffsetDateTime;
 
 use crate::users::{DAY, Users};
 
-/// The prefix of the last word in an administrator's line. When such a line disappears, our ssh server closes the key's
-/// connections.
+/// The marker that identifies an administrator's line in `authorized_keys`. The line's last word starts with this
+/// marker. When a marked line disappears, our ssh server closes the connections that use its key.
 const MARK: &str = "rmachine-user=";
 /// The prefix of every Ed25519 public key in OpenSSH's format: the key type, followed by the constant start of the
 /// base64 data.

@@ -197,8 +197,8 @@ impl Row {
     }
 }
 
-/// Checks that a role may send a request. The error names the required role. Routes that are meant only for machines
-/// pass this check for administrators, and their handlers reject the request.
+/// Checks that a role may send a request. The error names the required role. An administrator always passes this check.
+/// If a route is meant only for machines, its handler rejects the administrator instead.
 pub fn permit(role: Role, api: Api, method: &str, path: &str) -> Result<(), String> {
     if role == Admin {
         return Ok(());

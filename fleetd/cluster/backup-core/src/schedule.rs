@@ -29,7 +29,8 @@ pub struct Schedule {
 }
 
 impl Schedule {
-    /// Records the existing backups. A backup that a wrong clock dated in the future does not delay the next backup.
+    /// Records the times of the existing backups. A backup dated in the future, because of a wrong clock, does not
+    /// delay the next backup.
     pub fn found(&mut self, times: impl IntoIterator<Item = i64>, now: i64) {
         let newest = times.into_iter().filter(|time| *time <= now + CLOCK_SKEW).max();
         if newest != self.newest {

@@ -1,4 +1,5 @@
-//! The four calls of S3 that backups need. The bucket is named in the path, so a server needs no DNS name for it.
+//! The four S3 calls that backups need. Requests name the bucket in the URL's path, so the bucket needs no DNS name of
+//! its own.
 
 use std::io::Write;
 use std::time::Duration;

@@ -1,7 +1,7 @@
 //! Decides which nodes vote in the store, hold the CA's key and may leave. The functions take observations and return
 //! steps, which fleetd and rmachine perform. Nothing here reads a clock, a disk or a network.
 //!
-//! A node's role is recorded three times, and a change passes through them in this order:
+//! A node's role has three records, and a change of role reaches them in this order:
 //!
 //! | record | where | changed by |
 //! | --- | --- | --- |
@@ -9,11 +9,11 @@
 //! | *assigned* | the store | the leader, by [`roles::align`] |
 //! | *certified* | the node's certificate | the node, in a [`pass`] |
 //!
-//! A manager is also *listed* with its address, by which the other managers find its member of the store. So a node is
-//! listed for as long as it votes, and votes only while it is certified as a manager.
+//! A manager is also *listed*: its address is in the list of managers. The other managers need that address to find its
+//! store member, so a node stays listed for as long as it votes. A node votes only while it is certified as a manager.
 //!
-//! The tests run all of this in a simulated swarm. `CLUSTER_SEEDS=n` sets how many random histories they go through,
-//! `CLUSTER_SEED=n` the first one.
+//! The tests run all of this in a simulated swarm. `CLUSTER_SEEDS=n` sets the number of random histories, and
+//! `CLUSTER_SEED=n` sets the first seed.
 
 pub mod leave;
 pub mod members;

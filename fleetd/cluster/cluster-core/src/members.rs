@@ -53,8 +53,8 @@ pub enum Change {
     Update(u64, String),
 }
 
-/// Finds a node's member. Once a standalone node's member has started, it is matched only by node id, because its
-/// address may be reassigned to another node.
+/// Finds a node's store member by node id or by URL. For a standalone node, the URL counts only until the member has
+/// started, because the node's address may later be reassigned to another node.
 #[must_use]
 pub fn find<'a>(members: &'a [Member], kind: Kind, id: &str, url: &str) -> Option<&'a Member> {
     members.iter().find(|it| it.name == id || (kind == Kind::Hosted || it.name.is_empty()) && it.is_at(url))
@@ -76,8 +76,8 @@ pub fn find_by_claims(
     claimed.or_else(|| find(&free, kind, id, url)).map(|it| it.id)
 }
 
-/// Plans the addition of a node like [`add_node`], which removes any member that already has the node's URL. The
-/// difference is that if another machine has claimed that member, the member is moved to a placeholder URL instead.
+/// Plans the addition of a node. As in [`add_node`], a member that already has the node's URL is normally removed.
+/// However, if another machine has claimed that member, the member is moved to a placeholder URL instead.
 #[must_use]
 pub fn add_beside_claims(
     members: &[Member],

@@ -93,8 +93,8 @@ impl Machine {
     }
 }
 
-/// Returns this machine's address. This is the address in the settings' list that belongs to this host, or else the
-/// source address with which the host reaches the listed machines or the token service.
+/// Returns this machine's address. If the settings list one of this host's addresses, that address is used. Otherwise,
+/// the result is the source address with which the host reaches the listed machines or the token service.
 pub(crate) async fn own_address(settings: &Settings) -> Result<Ipv4Addr> {
     // This only looks up the route.
     let source_for = |address: &Ipv4Addr| {

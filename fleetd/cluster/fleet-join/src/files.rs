@@ -2,8 +2,8 @@
 //!
 //! `identity.pem` is authoritative. It holds certificate and key, so that both change at once. `ca.pem`, `cert.pem` and
 //! `key.pem` serve daemons that need separate files, and managers also have `ca-key.pem`. Each file is written under a
-//! temporary name, synced and renamed. Secrets have mode 0600. A directory with the set-group-ID bit shares `key.pem`
-//! with its group, whose users call `etcdctl`.
+//! temporary name, synced and renamed. Secrets have mode 0600. If the directory has the set-group-ID bit, its group may
+//! also read `key.pem`, so that the group's users can run `etcdctl`.
 
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};

@@ -1,7 +1,8 @@
-//! A single-use invitation for one machine, which an unattended machine gets in its config. At worst, an eavesdropper
-//! can join as that machine first, which is noticed when the real machine fails to join.
+//! A single-use invitation for one specific machine. An unattended machine gets the invitation in its config. At worst,
+//! an eavesdropper can use the invitation first and join as that machine. The theft is noticed when the real machine
+//! fails to join.
 //!
-//! As with every token, the store holds only the digest of the secret.
+//! The store holds only the digest of the invitation's secret.
 
 use serde::{Deserialize, Serialize};
 use time::OffsetDateTime;

@@ -9,8 +9,8 @@ use crate::error::Error;
 pub const PREFIX: &str = "/_rmachine/kubernetes/";
 /// The prefix of the keys that map a node's name to the id of its machine.
 pub const NODES: &str = "/_rmachine/kubernetes/node/";
-/// The prefix of the keys that mark machines as drained, by machine id. A key exists from the time that the pods have
-/// left until the node is ready for new pods.
+/// The prefix of the keys that mark machines as drained. Each key ends with a machine id. It is created once the pods
+/// have left the node, and deleted once the node is ready for new pods.
 pub const DRAINED: &str = "/_rmachine/kubernetes/drained/";
 
 /// Whether the node of a machine is drained; `None` for a machine that is not a node.

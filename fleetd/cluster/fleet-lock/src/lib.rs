@@ -15,7 +15,8 @@
 //! | `PREFIX/update/status/MACHINE` | [`hostos_api::update::Status`] |
 //! | `PREFIX/update/rejected/DIGEST` | [`hostos_api::update::Rejection`] |
 //!
-//! Because the server drains and checks the quorum, machines and `rmachine upgrade` are plain FleetLock clients.
+//! The server does the draining and the quorum check, so the machines and `rmachine upgrade` can be plain FleetLock
+//! clients.
 
 mod error;
 pub mod kubernetes;

@@ -6,8 +6,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::Slots;
 
-/// The number of seconds that units get to start on other machines, and later to run again after the restart. The limit
-/// keeps a broken unit from blocking all updates.
+/// How long a restart waits for units, in seconds. The limit applies twice: before the restart, while units move to
+/// other machines, and afterwards, while units start again. It keeps a broken unit from blocking all updates.
 const UNIT_TIMEOUT: u64 = 300;
 /// The number of seconds after which an unscheduled unit is assumed to fit no machine.
 const SCHEDULE_TIMEOUT: u64 = 10;

@@ -1,6 +1,6 @@
 //! The swarm state that a machine's restart depends on.
 //!
-//! Swarm replaces a task with a new task whenever it moves or restarts, so this module tracks the tasks' slots, which
+//! To move or restart a task, swarm replaces it with a new task. This module therefore tracks the tasks' slots, which
 //! are stable and are named `SERVICE.SLOT`. A task with a health check counts as running only once it is healthy.
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -2,8 +2,8 @@
 //!
 //! Every manager broadcasts beacons. When the holder's beacons are late, the other managers probe the address by ARP,
 //! and the fittest manager takes it only if nothing answers. The holder's kernel answers even while its daemon is slow,
-//! so high load never moves an address, and an address is never taken from another host. Time is counted in ticks, so a
-//! stalled manager does not mistake its own stall for a peer's silence.
+//! so high load never moves an address. The probe also keeps a manager from taking an address that another host uses.
+//! Time is counted in ticks, so a stalled manager does not mistake its own stall for a peer's silence.
 //!
 //! Each claim has a higher term than any that the manager has seen. If two managers hold the address, the one with the
 //! lower term releases it. A planned move works the same way, so both machines have the address for one tick and it is
@@ -32,8 +32,9 @@ const LATE: u64 = 5;
 const VACANT: u64 = 10;
 /// The additional ticks that each lower-ranked manager waits.
 const STAGGER: u64 = 2;
-/// The number of ticks in which a manager must hear other hosts, while its probes for the address go unanswered, before
-/// it may claim the address. Hearing other hosts shows that the manager's own link works.
+/// The number of confirmations that a manager needs before it may claim a vacant address. A confirmation is a tick in
+/// which the manager hears other hosts, but gets no answer to its probes for the address. Hearing other hosts shows
+/// that the manager's own link works.
 const CONFIRMATIONS: u64 = 3;
 /// The number of silent ticks after which a peer is left out of the ranking.
 const ABSENT: u64 = 8;
@@ -124,8 +125,7 @@ pub struct Election {
     /// The number of consecutive ticks for which this manager has had a reason to take over from the current holder.
     relieving: u64,
     announcing_since: u64,
-    /// The most recent host, other than a manager, that was heard using the address, and the tick at which it was
-    /// heard.
+    /// The last non-manager host that was heard using the address, with the tick at which that happened.
     other_host: Option<(Mac, u64)>,
 }
 
@@ -205,8 +205,9 @@ impl Election {
         }
     }
 
-    /// Advances the election by one tick, and returns the messages to send. Apply [`Election::holds`] before sending
-    /// them. A cluster's only manager is never cut off.
+    /// Advances the election by one tick, and returns the messages to send. Before sending them, the caller must add or
+    /// remove the address according to [`Election::holds`]. With `is_only_manager`, the manager never counts as cut
+    /// off.
     pub fn tick(&mut self, fitness: Fitness, is_only_manager: bool) -> Vec<Message> {
         let before = self.own;
         if is_only_manager {

@@ -35,11 +35,12 @@ struct Interface {
 }
 
 impl Addresses {
-    /// Resolves the addresses in a request, filling in defaults. A joining node advertises the address that leads to
-    /// its manager.
+    /// Resolves the addresses in a request, filling in defaults. By default, a joining node advertises the local
+    /// address from which it reaches its manager.
     ///
     /// # Errors
-    /// An address cannot be resolved. The messages are Docker's, because its client adds a hint to some of them.
+    /// An address cannot be resolved. The messages match Docker's, because Docker's client recognises some of them and
+    /// adds a hint.
     pub async fn resolve(request: &EntryRequest) -> Result<Self> {
         let mut towards_manager = None;
         for manager in &request.remote_addrs {

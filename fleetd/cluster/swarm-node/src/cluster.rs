@@ -51,8 +51,8 @@ impl Cluster {
         Ok(Some(record))
     }
 
-    /// Writes `record`, unless the stored record has changed since the version that `record` carries. Returns whether
-    /// the record was written.
+    /// Writes `record` if the stored record still has the same version as `record`. Returns whether the record was
+    /// written.
     pub async fn save(&self, record: &Record) -> Result<bool> {
         let unchanged = compare::modified_at(RECORD, record.swarm.version.index.try_into()?);
         let writes = [

@@ -33,8 +33,8 @@ pub fn save_choice(directories: &Directories, request: &EntryRequest, first: Add
     )
 }
 
-/// Returns the addresses that a node should use now, with its ports unchanged. Returns `None` if no choice is stored or
-/// no address can be chosen.
+/// Returns the addresses that a node should use now, with its ports unchanged. Returns `None` if there is no record of
+/// how the node's addresses were first chosen, or if no address can be chosen now.
 pub async fn choose_again(
     directories: &Directories,
     present: Addresses,

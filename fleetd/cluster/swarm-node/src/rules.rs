@@ -14,14 +14,14 @@ use serde::{Deserialize, Serialize};
 
 /// The same rules that rmachine gives a new cluster.
 pub const RULES: &str = include_str!("../../../../machine/machine-core/src/store-rules.json");
-/// The store key that, if it exists, restricts units submitted by workers so that they run only on workers.
+/// The name of a marker key in the store. If the key exists, units submitted by workers run only on workers.
 pub const CONFINED_WORKERS: &str = "/_rmachine/cluster/confined-workers";
 /// A configuration line that only the store of an rmachine cluster has.
 pub(crate) const OF_A_CLUSTER: &str = "ETCD_TRUSTED_CA_FILE=/var/lib/fleet/tls/ca.pem";
 const RULES_VARIABLE: &str = "ETCD_CLIENT_CERT_RULES_FILE=";
 const SWARM_KEYS: &str = "/_rmachine/swarm/*";
-/// The key patterns that were closed to workers in releases after the one that added swarm mode. They cover Kubernetes'
-/// keys, and all keys that rmachine may add in the future.
+/// Additional key patterns that are closed to workers. The first release with swarm mode did not have rules for them.
+/// They cover Kubernetes' keys, and all keys that rmachine may add in the future.
 const LATER_KEYS: [&str; 3] = ["/registry/*", "compact_rev_key", "/_rmachine/*"];
 /// The patterns of the keys that hold units. They are closed to workers because a worker could otherwise submit a unit
 /// that runs as root on any machine and reads any secret.

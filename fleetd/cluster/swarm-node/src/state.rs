@@ -54,8 +54,8 @@ impl Credentials {
         Self { role, roots, issuer, certificate, key, issuer_key }
     }
 
-    /// Signs a new certificate for a manager whose certificate is not valid now or lacks its address. The store would
-    /// reject such a manager, so it cannot renew in the usual way.
+    /// Signs a new certificate for a manager if the current certificate is outside its validity period or does not name
+    /// `address`. The usual renewal cannot work in those cases, because the store would reject the manager.
     pub fn revived(&self, id: &str, address: Option<IpAddr>) -> Result<Option<Self>> {
         let (_, pem) = x509_parser::pem::parse_x509_pem(self.certificate.as_bytes())?;
         let names = fleet_join::names_of(&pem.contents);

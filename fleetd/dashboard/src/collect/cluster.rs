@@ -151,9 +151,8 @@ impl Collector {
     }
 }
 
-/// Reads the machine metadata that was set at run time. A snapshot has this metadata only merged into the machine
-/// records, so it would be lost when a machine registers again and its record is replaced. It is therefore read
-/// separately.
+/// Reads the machine metadata that was set at run time. A snapshot is not enough, because it merges this metadata into
+/// the machine records. When a machine registers again, its record is replaced, and the merged metadata would be lost.
 async fn metadata(registry: &Registry) -> Result<Vec<Change>, RegistryError> {
     let pairs = registry.client().get_prefix(registry.keys().settings()).await?.kvs;
     let changes = pairs.iter().filter_map(|pair| match registry.keys().parse(&pair.key)? {

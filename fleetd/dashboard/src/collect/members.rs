@@ -71,8 +71,8 @@ fn with_report(member: &pb::Member, answers: &[Answer]) -> StoreMember {
     StoreMember { listed: member.clone(), report }
 }
 
-/// Adds clients for members that joined later and are therefore missing from the machine's settings. Returns whether it
-/// added any.
+/// Adds clients for the store members that joined after this machine's settings were written. Returns whether it added
+/// any.
 fn add_clients(clients: &mut BTreeMap<String, Client>, store: &Client, members: &[StoreMember]) -> bool {
     let before = clients.len();
     for url in members.iter().filter(|it| it.report.is_none()).flat_map(|it| &it.listed.client_ur_ls) {

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Health, Kind, Row, store};
 
-/// The length of the longest chain of causes, which leads from a machine to its store member, the store and another
-/// member.
+/// The length of the longest chain of causes. That chain has four rows: a machine, its store member, the store, and
+/// another member.
 const MAX_DEPTH: usize = 4;
 
 /// Replaces each row's candidate causes with the root causes that they lead to.

@@ -9,7 +9,8 @@ use metrics_api::Reading;
 use crate::Policy;
 use crate::target::Assessment;
 
-/// The most instances that one step adds or removes, so that it fits into one transaction of the store.
+/// The maximum number of instances that one scaling step adds or removes. The limit lets a step fit into one store
+/// transaction.
 pub const MAX_STEP: u32 = 100;
 /// The number of instances that a step may always add. Beyond that, a step may at most double the instances.
 const SMALL_STEP: u32 = 4;

@@ -6,7 +6,7 @@ use fleet_unit::UnitOptions;
 /// What a manager knows of a unit beyond its states.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Detail {
-    /// Microseconds since 1970 at which the unit came to its state; 0 when that is not known.
+    /// The time at which the unit entered its current state, in microseconds since 1970, or 0 if that time is unknown.
     pub since: u64,
     /// The reason why the unit is not running, or empty.
     pub reason: String,
@@ -99,7 +99,8 @@ impl End {
     }
 }
 
-/// Returns the programs in the setting `key` that are given by path and whose failure is not ignored.
+/// Returns the programs that the setting `key` runs. A program is left out if it has no absolute path, or if the unit
+/// ignores its failure.
 fn programs(text: &str, key: &str) -> Vec<String> {
     let Ok(options) = UnitOptions::parse(text) else { return Vec::new() };
     let commands = options.values("Service", key);

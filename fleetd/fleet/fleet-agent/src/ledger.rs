@@ -19,11 +19,11 @@ const MANAGER_FILE: &str = "ledger.manager";
 pub struct Ledger {
     path: PathBuf,
     units: BTreeMap<UnitName, Loaded>,
-    /// The units that were stopped because units that they depend on stopped. Each entry lists those dependencies that
-    /// have not been started again yet.
+    /// The units that were stopped because a dependency stopped. Each unit maps to its dependencies that have not been
+    /// started again yet.
     interrupted: BTreeMap<UnitName, BTreeSet<String>>,
-    /// The `After=` and `Before=` ordering of each unit. It is recorded here because it is needed to stop a unit that
-    /// is leaving this machine, when the store no longer provides that unit's text.
+    /// The `After=` and `Before=` ordering of each unit. When a unit leaves this machine, the agent needs this ordering
+    /// to stop it. By then, the store no longer provides the unit's text.
     orders: BTreeMap<UnitName, Order>,
     revived: BTreeSet<UnitName>,
     /// The number that identifies the unit manager instance into which the units were loaded.
@@ -191,9 +191,9 @@ impl Ledger {
         self.write()
     }
 
-    /// Records that the agent has restarted a unit whose target state is only `loaded`, because the unit was running
-    /// before an update. The record lets a rollback start the unit again even if the new version has exited. Jobs are
-    /// not recorded, since they are expected to exit.
+    /// Records that the agent has restarted a unit whose target state is only `loaded`. The agent does that if the unit
+    /// was running before an update. The record lets a rollback start the unit again even if the new version has
+    /// exited. Jobs are not recorded, since they are expected to exit.
     ///
     /// # Errors
     /// Fails if the file cannot be written.

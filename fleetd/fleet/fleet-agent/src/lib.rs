@@ -1,5 +1,5 @@
-//! Runs a machine's assigned units: a pure plan, a ledger of loaded units, and the unit manager that does the work.
-//! This crate reads no store; the caller supplies the desired state.
+//! Runs a machine's assigned units. A pure function plans the changes, a ledger records the loaded units, and a unit
+//! manager does the work. This crate reads no store; the caller supplies the desired state.
 
 mod dependents;
 mod detail;

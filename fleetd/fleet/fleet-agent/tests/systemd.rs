@@ -18,8 +18,8 @@ use test_kit::{Wait, equal};
 const LIMIT: Duration = Duration::from_secs(20);
 const WAIT: Wait = Wait::up_to(LIMIT).every_ms(100);
 
-/// The boot script. It sets up private directories and only the targets that a boot needs, with no unit that cleans up
-/// or configures.
+/// The boot script. It sets up private directories, and installs only the targets that a boot needs. It leaves out the
+/// units that would clean up or configure the system.
 const BOOT: &str = r#"
 set -e
 mount --make-rprivate /

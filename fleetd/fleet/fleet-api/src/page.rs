@@ -1,8 +1,8 @@
 //! Encodes and decodes page tokens. A token holds the limit and the page number as little-endian 16-bit integers, in
 //! base64url.
 //!
-//! As in fleet, an empty last page is announced when the number of items is an exact multiple of the limit. fleet's
-//! overflow past 65,535 items is not reproduced.
+//! As in fleet, a full page comes with a token for the next page. If the number of items is an exact multiple of the
+//! limit, the last page is therefore empty. Unlike in fleet, paging does not overflow past 65,535 items.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::{URL_SAFE, URL_SAFE_NO_PAD};

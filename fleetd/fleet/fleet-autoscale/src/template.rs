@@ -1,5 +1,5 @@
-//! The instances of a template that the autoscaler manages: those that are numbered and launched. Instances with
-//! other names, and those that a user stopped, are left alone.
+//! A template's instances, as the autoscaler sees them. The autoscaler manages only instances that are numbered and
+//! launched. It leaves an instance alone if the name is not a number, or if a user stopped the instance.
 
 use fleet_registry::{Key, Keys, Snapshot, StoredUnit};
 use fleet_unit::{Placement, TargetState, UnitName};

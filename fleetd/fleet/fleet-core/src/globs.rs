@@ -1,5 +1,5 @@
-//! An index of the units that declare or match each glob, by machine. It makes a conflict check one look-up instead of
-//! a walk over all units.
+//! An index that records, for each glob and machine, which units declare the glob and which units match it. With this
+//! index, a conflict check needs one look-up instead of a walk over all units.
 
 use std::collections::{BTreeMap, HashMap};
 

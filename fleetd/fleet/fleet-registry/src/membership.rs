@@ -193,7 +193,7 @@ impl Registry {
         Err(RegistryError::Contended { what: format!("machine {id}") })
     }
 
-    /// Lets a machine that was removed register again. Its certificates stay revoked.
+    /// Allows a removed machine to register again. Its certificates stay revoked.
     ///
     /// # Errors
     /// The store does not answer.

@@ -1,11 +1,11 @@
 //! Tests that the engine handles any combination of concurrent requests.
 //!
-//! A seed determines rounds of concurrent requests that use a small set of names. In some rounds the engine is killed
-//! during the requests. After each round, [`observe`] checks that nothing was allocated twice or removed while in use,
-//! and [`model`] checks that some serial order explains the responses and the new state. Nothing may be left behind
-//! after a seed's last round.
+//! The test generates rounds of concurrent requests from a seed. The requests share a small set of names, and in some
+//! rounds the engine is killed while it serves them. After each round, [`observe`] checks that nothing was allocated
+//! twice or removed while in use, and [`model`] checks that some serial order explains the responses and the new state.
+//! Nothing may be left behind after a seed's last round.
 //!
-//! The engine's timing is not part of a seed, so a failure prints its whole round.
+//! A seed does not reproduce the engine's timing, so on a failure the test prints the whole round.
 
 mod client;
 mod model;

@@ -70,9 +70,9 @@ pub(super) enum Outcome {
     Unknown,
 }
 
-/// Checks that some serial order of the successful steps turns the state `before` into `after`. For each refused step,
-/// also checks that such an order has a point at which the engine was right to refuse that step, unless another refused
-/// step explains the refusal (see `holds_up`).
+/// Checks that some serial order of the successful steps turns the state `before` into `after`. Also checks that each
+/// refusal was justified: the model must refuse the same step at some point in a valid order. A refusal is exempt from
+/// this check if another refused step explains it (see `holds_up`).
 pub(super) fn check(before: &State, steps: &[(Step, Outcome)], after: &State) -> Result<(), String> {
     let (refused, changes): (Vec<_>, Vec<_>) =
         steps.iter().partition(|(_, outcome)| *outcome == Outcome::Refused);

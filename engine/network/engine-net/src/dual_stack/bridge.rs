@@ -68,7 +68,8 @@ pub fn remove(network: &Network) -> Result<(), NetError> {
     route::open()?.batch(&mut [route::delete_link(&network.bridge)]).map_err(Into::into)
 }
 
-/// Takes down the host's end of a container's interface, if it still exists. Unlike deleting it, this is quick.
+/// Takes down the host's end of a container's interface, if it still exists. This is quick, whereas deleting the
+/// interface is slow.
 pub fn close_port(name: &str) -> Result<(), NetError> {
     Ok(route::set_down(&mut route::open()?, name)?)
 }

@@ -1,8 +1,8 @@
 //! Lists and deletes the kernel's conntrack entries.
 //!
-//! A tracked connection keeps its first NAT translation for as long as packets arrive. Unless the entry is deleted, the
-//! packets of a client that keeps sending would continue to go to a container's former address, or nowhere. A TCP
-//! client would retransmit for a quarter of an hour.
+//! A tracked connection keeps its first NAT translation for as long as packets arrive. If a client kept sending and its
+//! entry were not deleted, its packets would continue to go to a container's former address, or nowhere. A TCP client
+//! would retransmit for a quarter of an hour.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};

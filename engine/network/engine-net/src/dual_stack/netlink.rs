@@ -158,8 +158,8 @@ impl Socket {
         Ok(self.fd)
     }
 
-    /// Sends all messages at once, reads their acknowledgements, and returns the first error. The kernel still tries
-    /// the messages after a failed one.
+    /// Sends all messages at once, reads their acknowledgements, and returns the first error. If one message fails, the
+    /// kernel still processes the remaining messages.
     pub(crate) fn batch(&mut self, messages: &mut [Message]) -> Result<(), NetlinkError> {
         let first = self.sequence;
         let mut bytes = Vec::new();

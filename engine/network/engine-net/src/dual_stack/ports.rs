@@ -1,7 +1,8 @@
 //! Reserves host ports so that no other program can bind them.
 //!
-//! Packets to a published port are redirected before any socket sees them. The socket reserves the port and detects
-//! conflicts. Through a [`Relay`], it also serves the clients that the firewall cannot redirect.
+//! The firewall redirects packets for a published port before any socket sees them. A socket is bound to the port
+//! anyway, to reserve the port and detect conflicts. Through a [`Relay`], that socket also serves the clients that the
+//! firewall cannot redirect.
 
 use std::collections::HashMap;
 use std::io;

@@ -12,8 +12,8 @@ fn sh(host: &Host, script: &str) {
     assert!(host.namespace.run(run).unwrap().success(), "{script}");
 }
 
-/// Returns a script that sets up one end of network `id`. VXLAN stands in for a network card, which is neither bridge
-/// nor veth.
+/// Returns a script that sets up one end of network `id`. A VXLAN device simulates the network card, because the
+/// interface must be neither a bridge nor a veth.
 fn link(id: u8, end: u8, remote: impl std::fmt::Display) -> String {
     format!(
         "ip link add card{id} type vxlan id {id} remote {remote} dstport 4789

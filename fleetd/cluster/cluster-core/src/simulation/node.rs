@@ -162,8 +162,8 @@ impl World {
         Some(())
     }
 
-    /// Starts the node's store. A store without data becomes the member that was added for the node, if that member
-    /// still exists.
+    /// Starts the node's store. If the store has no data, it takes on the identity of the member that was added for
+    /// this node, provided that the member still exists.
     pub(super) fn start_store(&mut self, at: usize) {
         let node = &mut self.nodes[at];
         node.store = Store::Present;

@@ -1,5 +1,5 @@
-//! Simulates the store, including kvd's own checks, and the managers' work, and checks the invariants. Each step is
-//! atomic.
+//! Simulates the store (including kvd's own checks) and the work of the managers. This module also checks the
+//! invariants. Each step is atomic.
 
 use std::collections::{BTreeMap, VecDeque};
 

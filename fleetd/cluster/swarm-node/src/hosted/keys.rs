@@ -84,8 +84,8 @@ impl Keys {
         self.replay().map(|()| true)
     }
 
-    /// Stores credentials without the unlock key. With autolock, the new key stays in memory until the next
-    /// [`Keys::save`] seals it.
+    /// Stores credentials for a caller that does not have the unlock key. With autolock, the new private key stays in
+    /// memory until the next [`Keys::save`] seals it.
     pub(crate) fn save_without_unlock_key(&self, credentials: &Credentials) -> Result<()> {
         let directory = if self.is_sealed() { &self.memory } else { &self.disk };
         write(&directory.join(JOURNAL), &serde_json::to_string(credentials)?)?;

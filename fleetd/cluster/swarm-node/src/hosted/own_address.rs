@@ -108,7 +108,8 @@ impl Note {
         write(&Keys::default().path(NOTE), &serde_json::to_string(self)?)
     }
 
-    /// Records which interface has the address `present`. If the host has lost that address, returns its successor.
+    /// Records which interface has the address `present`. If the host has lost that address, returns the address to use
+    /// instead.
     fn observe(&mut self, present: Ipv4Addr, host: &[Network]) -> Option<Ipv4Addr> {
         if let Some(own) = host.iter().find(|network| network.address == present) {
             self.address = Some(present);

@@ -21,8 +21,8 @@ use crate::{search, state, voters};
 const IDENTITY: &str = "/var/lib/kv/member/identity.json";
 const HINTS: &str = "/var/lib/kv/member/hints.json";
 const TIMEOUT: Duration = Duration::from_secs(3);
-/// The maximum number of hosts that are tried after they have answered a search. If more hosts answer, the next search
-/// may try different hosts.
+/// The limit on how many answers to a network search are followed up. If more hosts answer, a random subset is tried,
+/// so the next search may try different hosts.
 const MAX_HINTS: usize = 32;
 
 /// Returns the id of this machine's store member, or `None` if the member has never started.

@@ -1,6 +1,6 @@
-//! Encodes and decodes the D-Bus messages needed for systemd: calls with strings, string arrays and booleans, and
-//! replies, errors and signals. Both ends are on one machine, so numbers are in native byte order. See "Type System"
-//! and "Message Protocol" in the specification.
+//! Encodes and decodes the D-Bus messages needed for systemd: calls, replies, errors and signals. A call's arguments
+//! may be strings, string arrays or booleans. Both ends are on one machine, so numbers are in native byte order. See
+//! "Type System" and "Message Protocol" in the specification.
 
 /// An argument of a call.
 #[derive(Clone, Copy, Debug)]

@@ -40,8 +40,8 @@ pub trait Names: Send + Sync + 'static {
     fn head_start(&self) -> Duration {
         UPSTREAM_TIMEOUT
     }
-    /// Servers that the user named. They replace [`Names::upstreams`] and are queried from the container's
-    /// namespace, so they may be on its loopback or in an internal network.
+    /// Returns the name servers that the user specified, which replace [`Names::upstreams`]. They are queried from the
+    /// container's namespace, so they may be on the container's loopback or in an internal network.
     fn named_servers(&self) -> Vec<IpAddr> {
         Vec::new()
     }

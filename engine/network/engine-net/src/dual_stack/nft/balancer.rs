@@ -1,7 +1,7 @@
 //! The load balancer of an overlay network: rules and maps in that network's own namespace.
 //!
-//! Each service has a map from `0..n` to its backends, and new connections take the entries in turn. They are
-//! masqueraded, so that replies return through this machine. Connections that exist keep their backend.
+//! Each service has a map from `0..n` to its backends, and new connections take the entries in turn. The connections
+//! are masqueraded, so that replies return through this machine. Existing connections keep their backend.
 
 use std::net::Ipv4Addr;
 
@@ -82,8 +82,8 @@ fn map_name(service: &Service) -> String {
     format!("service-{}", service.id)
 }
 
-/// Returns the rules of a service. A service without backends has none, so its clients reach the namespace itself and
-/// are refused at once.
+/// Returns the rules of a service. A service without backends has no rules, so its clients reach the overlay's own
+/// namespace, which refuses them at once.
 fn rules(service: &Service) -> Vec<Vec<Expression>> {
     let Some(&first) = service.backends.first() else { return Vec::new() };
     let by_address =

@@ -3,7 +3,7 @@
 //! Each table in the file becomes a table `host-NAME`, separate from the engine's table. A packet must pass both, so
 //! neither can flush or overrule the other.
 //!
-//! Such files rely on some rules that they do not contain, so these are added to `filter`:
+//! Files in this format rely on some rules that they do not contain. This module adds those rules to `filter`:
 //!
 //! - The jump to `DOCKER-USER`.
 //! - An exception to the `FORWARD` policy for the engine's bridges.

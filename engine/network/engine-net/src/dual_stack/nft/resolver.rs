@@ -12,8 +12,8 @@ use super::transaction;
 use crate::dual_stack::netlink::Socket;
 use crate::dual_stack::{Interception, NetError, Subnet, model};
 
-/// The name of the table inside a container. It is separate from the firewall's table, because an engine running inside
-/// the container would write that table.
+/// The name of the resolver's table inside a container. It differs from the name of the firewall's table, because an
+/// engine running inside the container would overwrite a table of that name.
 const TABLE: &str = "engine-dns";
 
 /// The name of the table on the host. It differs from `TABLE`, because an outer engine writes `TABLE` if this engine
@@ -37,8 +37,8 @@ pub(crate) fn redirect(
 }
 
 /// Redirects the queries for a name server to local ports, for as long as the returned socket is open. The rules admit
-/// only this host and its containers. Otherwise a neighbouring host could use the resolver by routing packets here for
-/// the name server's address or for the local address.
+/// only this host and its containers. Otherwise a neighbouring host could use the resolver by making this host its
+/// gateway to `addresses.server` or `addresses.local`.
 pub(crate) fn intercept(
     addresses: Interception,
     targets: [(model::Protocol, u16); 2],

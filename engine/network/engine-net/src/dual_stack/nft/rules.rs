@@ -1,7 +1,8 @@
 //! Computes the firewall rules for a set of networks and links. This module does no I/O.
 //!
-//! A packet that enters a bridge from outside is dropped, unless it is a reply or a published port redirected it. This
-//! one rule per network isolates networks and keeps unpublished ports closed to neighbours.
+//! A packet that enters a bridge from outside is dropped, unless it is a reply or was redirected from a published port.
+//! This takes one rule per network. The rule both isolates the network and keeps unpublished ports closed to
+//! neighbours.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};

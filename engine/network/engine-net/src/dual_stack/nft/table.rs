@@ -21,7 +21,8 @@ use crate::dual_stack::netlink::{APPEND, CREATE, Message};
 /// A rule: its conditions, followed by its actions.
 pub type Rule = Vec<Statement>;
 
-/// Chains and sets by name. A chain's hook and a set's key and kind must not change while they are in the table.
+/// A table's chains and sets, by name. While a chain is in the table, its hook must not change. The same applies to a
+/// set's key and kind.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Table {
     pub chains: BTreeMap<String, Chain>,
@@ -125,8 +126,8 @@ impl Installed {
     }
 }
 
-/// Returns the messages that turn `old` into `new`. Chains and sets are created before their first reference, and
-/// deleted after their last.
+/// Returns the messages that turn `old` into `new`. Each chain or set is created before anything refers to it, and is
+/// deleted only when nothing refers to it any more.
 fn changes(table: &str, old: &Table, new: &Table) -> Vec<Message> {
     let mut first = Vec::new();
     let mut batch = Vec::new();

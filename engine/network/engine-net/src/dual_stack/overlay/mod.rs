@@ -206,8 +206,8 @@ impl Overlay {
     }
 }
 
-/// Deletes `device`, and then its namespace. Deleting only the namespace would also delete the device, but not before
-/// this function returns.
+/// Deletes `device`, and then its namespace. The device is deleted explicitly so that it is gone when this function
+/// returns. If only the namespace were deleted, the kernel would delete the device later.
 fn remove_namespace(path: &Path, device: &str) -> Result<(), NetError> {
     if let Ok(namespace) = Netns::open(path) {
         let deleted = namespace.lock().batch(&mut [route::delete_link(device)]);
@@ -241,8 +241,9 @@ fn set_rules(old: Option<&Topology>, new: &Topology) -> Result<(), NetError> {
     Ok(())
 }
 
-/// Deletes the conntrack entries of backends that are gone, because a task that was lost with its machine cannot close
-/// its connections. The client's next segment is then balanced to another backend, which answers with a reset.
+/// Deletes the conntrack entries of backends that are gone. A client's next segment is then balanced to another
+/// backend, which answers with a reset. This is needed because a task on a lost machine cannot close its own
+/// connections.
 fn reset_clients_of(gone: &[Ipv4Addr]) {
     if !gone.is_empty()
         && let Err(error) = conntrack::forget_served_by(&gone.iter().copied().map(IpAddr::V4).collect())

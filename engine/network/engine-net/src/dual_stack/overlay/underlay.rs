@@ -48,7 +48,8 @@ impl Underlay {
         Ok(Self { namespace, control, index, port })
     }
 
-    /// Removes the underlay at `path` and its key, if there is one. Its port is free when this returns.
+    /// Removes the underlay at `path`, if it exists, together with its key. The underlay's UDP port is free when this
+    /// returns.
     pub fn remove(path: &Path) -> Result<(), NetError> {
         super::remove_namespace(path, DEVICE)
     }

@@ -1,6 +1,6 @@
 //! The built-in pod network: the bridge, its addresses and its rules.
 //!
-//! The rules are a table of their own, so the firewall of Docker's networks is the same with and without pods.
+//! The rules are in a separate nftables table, so pods do not change the firewall of Docker's networks.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, UdpSocket};

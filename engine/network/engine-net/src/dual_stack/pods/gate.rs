@@ -16,7 +16,7 @@ use super::{HostPort, Pod, PodError, SETTINGS_FILE, Settings, store};
 
 /// The reply that allows a pod to be connected.
 pub const OPEN: &str = "open";
-/// How long to wait for kubed. This is longer than kubed takes to restart, and kubelet retries after a timeout.
+/// How long to wait for kubed. This is long enough for kubed to restart. If the wait times out, kubelet retries.
 const TIMEOUT: Duration = Duration::from_secs(30);
 const RETRY_DELAY: Duration = Duration::from_millis(250);
 const LONGEST_REPLY: u64 = 4096;

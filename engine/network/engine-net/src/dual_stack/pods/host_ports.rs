@@ -1,8 +1,8 @@
-//! Manages the host ports of pods, using firewall rules to redirect the ports and sockets to reserve them.
+//! Manages the host ports of pods. Firewall rules redirect each port, and a socket reserves it.
 //!
-//! The sockets carry no traffic. They prevent pods, daemons and containers from taking each other's ports. A program
-//! that listens only on a loopback address, as systemd-resolved does, keeps that address, and the pod gets all other
-//! addresses.
+//! The sockets carry no traffic. They prevent pods, daemons and containers from taking each other's ports. Another
+//! program may already use a port on a loopback address only, as systemd-resolved does. That program keeps its address,
+//! and the pod gets the port on all other addresses.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;

@@ -5,11 +5,13 @@
 //! pod ── veth ── kube0 ── the host's routes ── other nodes ([`peers`]), or masqueraded to the outside
 //! ```
 //!
-//! The node's range comes from kubelet, and the rest from [`Settings`], a file that kubed writes before it starts
-//! kubelet. An engine that has never seen that file uses a range of its own, so any CRI client can run pods.
+//! kubelet supplies the node's pod address range. The other settings come from [`Settings`], a file that kubed writes
+//! before it starts kubelet. If the engine has never seen that file, it uses a default range, so that any CRI client
+//! can run pods.
 //!
-//! Each attachment is a file, written before the kernel or a plugin is asked for anything, so whatever a crash leaves
-//! can be detached. All calls block. Callers do not attach and detach the same pod at once.
+//! Each attachment is recorded in a file before any request goes to the kernel or a plugin. After a crash, a partly
+//! attached pod can therefore be detached. All calls block. Callers must not attach and detach the same pod
+//! concurrently.
 
 mod bridge;
 mod cni;
