@@ -67,7 +67,8 @@ impl Member {
         Self { id: entry.to_owned(), name: entry.to_owned(), host: host.to_owned(), spec, ..Self::default() }
     }
 
-    /// Creates a member for each node of a swarm, with the availability that is also used to place services.
+    /// Creates a member for each node of a swarm. A member gets the same availability that the scheduler uses when it
+    /// places services.
     pub fn of_swarm(state: &State, units: &Reservations, local: &str) -> Vec<Self> {
         let tasks = Reservation::of_tasks(state, state.tasks.values().map(Box::as_ref));
         let ledger = Ledger::default().with(Holder::Units, units).with(Holder::Tasks, &tasks);

@@ -1,6 +1,7 @@
 //! Represents one engine and tracks its health. Stopping a container or pulling an image may take a long time, so a
-//! short timeout cannot detect a dead engine. Instead, a request is abandoned when the engine stops answering the pings
-//! that are sent meanwhile. Queries also have a generous timeout, in case the engine answers pings but hangs.
+//! short timeout cannot detect a dead engine. Instead, the engine is pinged while a request runs. If it stops answering
+//! the pings, the request is abandoned. Queries also have a generous timeout, in case the engine answers pings but
+//! hangs.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;

@@ -29,7 +29,8 @@ pub(crate) struct Engines {
     cluster: Arc<dyn Cluster>,
     monitored: Mutex<BTreeMap<String, (Arc<Engine>, AbortOnDropHandle<()>)>>,
     refreshed: Mutex<Option<Instant>>,
-    /// The background task that runs while the cluster does not answer. Requests do not wait for it.
+    /// The background task that retries reading the list of machines after a failure. While it runs, requests use the
+    /// last list instead of waiting.
     recovery: Mutex<Option<AbortOnDropHandle<()>>>,
 }
 

@@ -116,7 +116,8 @@ impl Engine {
 }
 
 impl Engines {
-    /// Finds a container by id, name, `MACHINE/NAME` or id prefix. A container that was seen before needs no request to
+    /// Finds a container by id, name, `MACHINE/NAME` or id prefix. If `reference` is the full id or the name of a
+    /// container that was seen before, the container's last known machine is tried first. This avoids requests to the
     /// other machines.
     pub(crate) async fn container(&self, reference: &str) -> Result<(Arc<Engine>, Container)> {
         let last: Answers<_> =

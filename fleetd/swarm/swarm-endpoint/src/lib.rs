@@ -39,8 +39,8 @@ type Result<T = ()> = std::result::Result<T, swarm_api::ApiError>;
 /// The Docker API of a cluster. It contacts no engine before its first request.
 pub struct Endpoint {
     engines: engines::Engines,
-    /// The lock that is held while a container is placed or renamed, from listing the existing containers until the
-    /// change is made. It keeps this endpoint from assigning a name, a port or memory twice.
+    /// The lock for placing or renaming a container. It is taken before the existing containers are listed, and held
+    /// until the change is made. It keeps this endpoint from assigning a name, a port or memory twice.
     placing: tokio::sync::Mutex<()>,
     /// The latest exec ids, each with its machine's id.
     execs: Mutex<VecDeque<(String, String)>>,

@@ -15,8 +15,8 @@ pub struct Feed {
     client: Client,
     prefix: String,
     watcher: Option<Watcher>,
-    /// The task that reads a snapshot. It is separate so that it makes progress however often [`Feed::next`] is
-    /// cancelled.
+    /// The task that reads a snapshot. Reading in a separate task ensures progress even if [`Feed::next`] is cancelled
+    /// repeatedly.
     reading: JoinSet<(Batch, Watcher)>,
 }
 

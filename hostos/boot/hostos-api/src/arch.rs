@@ -117,8 +117,8 @@ impl Arch {
         }
     }
 
-    /// Returns the paths where distributions install QEMU's UEFI firmware, in builds that need no separate variable
-    /// store. Debian's path is first.
+    /// Returns the paths where distributions install QEMU's UEFI firmware, with Debian's path first. The listed
+    /// firmware builds need no separate variable store.
     #[must_use]
     pub const fn firmware(self) -> &'static [&'static str] {
         match self {

@@ -31,8 +31,8 @@ pub const FW_CFG_CONFIG: &str = "opt/com.coreos/config";
 /// is applied once, even after the first boot.
 pub const FW_CFG_IDENTITY: &str = "opt/org.rmachine/identity";
 
-/// The label of the filesystem that holds a machine's state. The same text serves as a serial number: a blank disk that
-/// has it may be formatted as the state disk.
+/// The label of the filesystem that holds a machine's state. It is also used as a disk's serial number: a blank disk
+/// with this serial number may be formatted as the state disk.
 pub const STATE_DISK: &str = "rmachine-state";
 
 /// The start of the warning about a full state disk. Released machines and workstations depend on this text.

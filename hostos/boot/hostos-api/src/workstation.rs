@@ -18,7 +18,7 @@ pub const PATH: &str = "/run/hostos/workstation.json";
 
 /// The machine's copy of [`Settings::network`], in JSON. The workstation replaces it when its network changes.
 pub const NETWORK_PATH: &str = "/run/hostos/workstation-network.json";
-/// The file that lists the TCP ports that other programs use on the workstation, as a JSON array. The engine avoids
+/// The file with a JSON array of the TCP ports that are in use by other programs on the workstation. The engine avoids
 /// these ports.
 pub const TAKEN_PORTS_PATH: &str = "/run/hostos/workstation-ports.json";
 

@@ -74,8 +74,8 @@ pub(crate) fn run(options: &Options) -> Result<ExitCode> {
     Err(error).with_context(|| format!("cannot run {}", user.login_shell()))
 }
 
-/// Returns whether the kernel command line enables autologin on `line`. `flatcar.autologin` applies to all consoles,
-/// and `flatcar.autologin=tty1` to one.
+/// Returns whether the kernel command line enables autologin on the console named `line`. `flatcar.autologin` applies
+/// to all consoles, and `flatcar.autologin=tty1` only to `tty1`.
 fn logs_in_automatically(command_line: &str, line: &str) -> bool {
     command_line.split_whitespace().any(|word| {
         let (key, value) = word.split_once('=').unwrap_or((word, line));

@@ -24,7 +24,8 @@ pub(crate) struct Terminal {
 }
 
 impl Terminal {
-    /// Opens `path` as the controlling terminal. No process of a previous user can read a password from it afterwards.
+    /// Opens `path` as the controlling terminal. The processes of previous users lose their access to the terminal, so
+    /// that they cannot read a password from it.
     pub(crate) fn take(path: &Path, speed: Option<BaudRate>) -> io::Result<Self> {
         // A service leads its session already.
         let _ = nix::unistd::setsid();

@@ -22,8 +22,8 @@ const QUEUE: usize = 4096;
 /// How long the kernel may cache the absence of a name.
 const FORGOTTEN: Duration = Duration::from_millis(1100);
 
-/// Starts a thread that announces changed paths below a mount to the kernel, until the returned sender is dropped. A
-/// separate thread is needed because the thread that relays FUSE messages would deadlock.
+/// Starts a thread that notifies the kernel of changed paths below the mount `target`. The thread runs until the
+/// returned sender is dropped. Notifying the kernel from the FUSE relay thread would cause a deadlock.
 pub(crate) fn follow(target: &str) -> SyncSender<PathBuf> {
     let (sender, changes) = sync_channel::<PathBuf>(QUEUE);
     let target = PathBuf::from(target);

@@ -1,11 +1,12 @@
 //! Reports filesystem errors, and takes a machine out of service when its state disk has failed.
 //!
-//! The kernel stops writing to the state disk at its first error, and only a boot can [`check`] the disk. So the
-//! machine keeps logins working with a [`spare`] copy of the files that they need, stops its daemons so that a cluster
-//! moves their work, and restarts. It stays up if a restart is unlikely to help.
+//! The kernel stops writing to the state disk at the first error, and the machine can [`check`] the disk only during a
+//! boot. After an error, the machine therefore takes three steps. It keeps logins working with a [`spare`] copy of the
+//! files that they need. It stops its daemons, so that a cluster moves the machine's work elsewhere. Finally it
+//! restarts, unless a restart is unlikely to help.
 //!
-//! A restart loop is prevented without a counter on the failing disk: the machine restarts only if the disk has an
-//! error mark that the next boot will find, and each boot remembers whether it found that mark.
+//! Two rules prevent a restart loop, without needing a counter on the failing disk. The machine restarts only if the
+//! disk has an error mark that the next boot will find. Each boot also remembers whether it found that mark.
 
 pub(crate) mod check;
 mod spare;
@@ -85,7 +86,8 @@ pub(crate) fn warnings() -> Vec<String> {
 struct Copier {
     spare: Arc<Spare>,
     started: Option<Instant>,
-    /// The copy in progress, which may be waiting for a slow disk or for a home directory's server.
+    /// The task that is copying the files, if any. It may be blocked by a slow disk, or by the file server of a home
+    /// directory.
     pending: Option<JoinHandle<std::io::Result<Spare>>>,
     has_warned: bool,
 }

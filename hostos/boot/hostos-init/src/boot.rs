@@ -4,8 +4,9 @@
 //! before the network starts, so that its `.network` files take effect from the start.
 //!
 //! Modules for the engine and containers are loaded once the machine is ready, or when the kernel requests them through
-//! our `modprobe`. They are deferred because, under emulation, checking and linking them is a fifth of the work after
-//! PID 1 starts. They are loaded at the lowest priority, because the first call to the engine comes at the same moment.
+//! our `modprobe`. They are deferred because checking and linking them is slow: under emulation, it makes up a fifth of
+//! the work after PID 1 starts. They are loaded at the lowest priority, because the first call to the engine comes at
+//! the same moment.
 
 mod cluster_files;
 
@@ -199,8 +200,9 @@ async fn blocking<T: Send + 'static>(work: fn() -> T) -> Result<T, Failure> {
     task::spawn_blocking(work).await.map_err(|error| failure(Stage::Ignition, &error, ""))
 }
 
-/// Sets the mounts' propagation to shared, as systemd does. A container with a shared volume, such as a kubelet,
-/// creates mounts that others must see. A process that needs private mounts uses a namespace.
+/// Sets the propagation of all mounts to shared, as systemd does. Some containers, such as a kubelet, create mounts in
+/// a shared volume, and those mounts must be visible outside the container. If a process needs private mounts, it uses
+/// a mount namespace.
 fn share_mounts() -> nix::Result<()> {
     mount(None::<&str>, "/", None::<&str>, MsFlags::MS_SHARED | MsFlags::MS_REC, None::<&str>)
 }
@@ -368,7 +370,8 @@ fn report_result(reporter: &Reporter, result: Result<(), Failure>, address: Opti
     reporter.send(report);
 }
 
-/// Frees the memory of the root image, after the clients that waited for the boot have been served.
+/// Frees the memory of the root image after a short delay. The delay lets the machine first serve the clients that were
+/// waiting for the boot.
 async fn free_root_memory() {
     tokio::time::sleep(Duration::from_secs(3)).await;
     if let Ok(Err(error)) = task::spawn_blocking(root_image::move_to_disk).await {

@@ -20,14 +20,14 @@ const CERTIFICATE: &str = "/etc/docker/server.pem";
 /// The file that exists while the clock is synchronised, as with systemd-timesyncd.
 const SYNCHRONIZED: &str = "/run/systemd/timesync/synchronized";
 
-/// Advances the clock if it shows a time before the image was built or the machine last ran. Time servers may still set
-/// the clock back.
+/// Advances the clock if it is earlier than the image's build time, or earlier than the time saved by the machine's
+/// last run. Time servers may still set the clock back.
 pub(crate) fn not_before_the_floor() {
     not_before(floor(), "this image was built or last ran");
 }
 
-/// Advances the clock to the time from which this machine's certificate is valid, so that clients' certificates do not
-/// seem to be from the future. Time servers may still set the clock back.
+/// If this machine's certificate is not valid yet according to the clock, advances the clock until it is. Otherwise
+/// clients' certificates would seem to be from the future. Time servers may still set the clock back.
 pub(crate) fn not_before_the_certificate() {
     if let Some(made) = fs::read(CERTIFICATE).ok().and_then(|pem| made_at(&pem)) {
         not_before(made, "its certificate was made");

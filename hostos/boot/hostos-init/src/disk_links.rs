@@ -1,7 +1,7 @@
 //! Maintains the links below `/dev/disk`, as udev does on other distributions.
 //!
-//! A device is examined when the kernel announces it, and when a program that wrote to it closes it. That happens on a
-//! thread of its own, so a slow disk delays nothing else.
+//! A device is examined when the kernel announces it, and whenever a program closes it after writing. Devices are
+//! examined on a separate thread, so a slow disk delays nothing else.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
@@ -109,7 +109,8 @@ struct Links {
 }
 
 impl Links {
-    /// Updates the links of the changed devices. If two devices claim a link, the first by name gets it.
+    /// Updates the links of the changed devices. If two devices claim the same link, the link points to the device
+    /// whose name sorts first.
     fn update(&mut self, changed: &BTreeSet<String>) -> io::Result<()> {
         let mut affected = BTreeSet::new();
         for name in changed {

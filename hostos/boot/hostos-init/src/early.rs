@@ -113,8 +113,8 @@ fn lower_memory_reserve() {
     }
 }
 
-/// Releases the memory that the kernel keeps free for devices that can address only the first 16 MiB, which is 1/256 of
-/// all memory. The cloud kernel has no drivers for such devices.
+/// Releases the kernel's memory reserve for ISA devices, which can address only the first 16 MiB. The reserve is 1/256
+/// of all memory. It is released only on the cloud kernel, which has no drivers for these devices.
 fn release_isa_reserve() {
     if crate::system::kernel_release().contains("-cloud-")
         && let Err(error) = fs::write("/proc/sys/vm/lowmem_reserve_ratio", "0")

@@ -10,8 +10,8 @@ use crate::report::Reporter;
 
 const DROP_INS: &str = "/run/systemd/system/sshd.socket.d";
 
-/// Warns about lines without effect in the supported files of /etc, and makes `sshd.socket` listen on the addresses in
-/// `sshd_config`. Must run before the first unit starts.
+/// Checks the supported files in /etc, and warns about lines that have no effect. Also makes `sshd.socket` listen on
+/// the addresses in `sshd_config`. Must run before the first unit starts.
 pub(crate) fn apply(reporter: &Reporter) {
     for problem in etc_files::problems(&Disk) {
         reporter.warn(problem.to_string());

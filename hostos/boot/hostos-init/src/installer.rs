@@ -35,8 +35,8 @@ pub(crate) fn banner() -> String {
     lines.join("\n")
 }
 
-/// Answers workstations' searches for installers, on a thread that runs until the process ends. Call it only once the
-/// ssh server is listening.
+/// Answers workstations' searches for installers, on a thread that runs until the process ends. Do not call this
+/// function before the ssh server is listening.
 pub(crate) fn answer_searches() -> io::Result<()> {
     if replaces_a_system() {
         // Its address is known, and faces the internet.

@@ -105,8 +105,8 @@ pub(crate) fn write_environment(private: IpAddr) -> io::Result<()> {
 }
 
 const ENVIRONMENT: &str = "/etc/environment";
-/// The file that records the address last written to /etc/environment. A line there with a different address was set by
-/// the user, and is kept.
+/// The file that records the address that PID 1 last wrote to /etc/environment. If a line in /etc/environment has a
+/// different address, the user must have set it, so the line is kept.
 const WRITTEN: &str = "/var/lib/hostos/environment-address";
 
 /// Returns the text of /etc/environment updated with `address`, or `None` if nothing changes.

@@ -17,7 +17,7 @@ const EVENT_KEY: u16 = 1;
 const KEY_POWER: u16 = 116;
 
 /// The names of the input devices that can act as a power button, in order of preference. An Arm machine without ACPI
-/// has a GPIO key instead or, under QEMU, a keyboard that rmachine adds only for its power key.
+/// uses a GPIO key as its button. Under QEMU it uses a keyboard, which rmachine adds only to provide a power key.
 const BUTTONS: &[&str] = if cfg!(target_arch = "aarch64") {
     &["Power Button", "QEMU Virtio Keyboard", "gpio-keys", "pwr_button"]
 } else {

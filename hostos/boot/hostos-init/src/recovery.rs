@@ -50,8 +50,8 @@ pub(crate) fn offer() -> bool {
     requested
 }
 
-/// Runs the rescue shell and restarts the machine, if that was requested. `no_state` is the reason why /var is not
-/// mounted.
+/// If the rescue shell was requested, runs the shell and then restarts the machine. If /var is not mounted, `no_state`
+/// gives the reason.
 pub(crate) fn rescue_if_requested(no_state: Option<&Failure>) {
     if !is_requested(RESCUE) {
         return;

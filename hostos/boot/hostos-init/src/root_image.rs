@@ -49,9 +49,9 @@ pub(crate) fn move_to_disk() -> io::Result<()> {
     loopdev::change_backing(&device, &File::open(copy)?)
 }
 
-/// Allocates a placeholder file instead of the on-disk copy of the root image, and of about the same size. A machine
-/// whose root is on a drive needs no copy, but the placeholder can be deleted to free space when the disk is full. The
-/// placeholder's blocks are never written, so they take no space on the workstation.
+/// Reserves disk space with a placeholder file of about the root image's size. If a machine's root is on a drive, the
+/// machine needs no on-disk copy of the image, and gets this placeholder instead. Like the copy, the placeholder can be
+/// deleted to free space when the disk is full. Its blocks are never written, so they take no space on the workstation.
 fn reserve_room() -> io::Result<()> {
     let path = Path::new(COPY);
     if path.exists() || !space::is_room_for(RESERVE) {
@@ -73,7 +73,8 @@ fn copying() -> MutexGuard<'static, ()> {
     COPYING.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Deletes the copy to free its space. Must be called before [`move_to_disk`], which starts using the copy.
+/// Deletes the on-disk copy of the root image to free its space. Must be called before [`move_to_disk`], which starts
+/// using the copy.
 pub(crate) fn remove_copy() {
     // Mostly there is none.
     let _ = fs::remove_file(COPY);

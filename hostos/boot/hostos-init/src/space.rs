@@ -13,8 +13,8 @@ use crate::sleep::Sleep;
 const MIB: u64 = 1024 * 1024;
 const PAUSE: Duration = Duration::from_secs(10);
 
-/// Deletes the on-disk copy of the root filesystem and warns, if the state disk is full at boot. That frees space for
-/// logs, daemons and an administrator. The root then stays in memory.
+/// If the state disk is full at boot, warns and deletes the on-disk copy of the root filesystem. Deleting the copy
+/// frees space for logs, daemons and an administrator. The root then stays in memory.
 pub(crate) fn make_room(reporter: &Reporter) {
     if let Some((free, size)) = room()
         && is_full(free, size)

@@ -75,8 +75,8 @@ const VAR: &[(&str, u32)] = &[
     ("usrlocal/bin", 0o755),
 ];
 
-/// The targets of the links /data, /work and /workspace. A database may own one of them, so their permissions are left
-/// alone.
+/// The directories that the links /data, /work and /workspace point to. Their permissions are left alone, because a
+/// directory may belong to a database.
 const USER_DIRECTORIES: [&str; 3] =
     ["/var/directories/data", "/var/directories/work", "/var/directories/workspace"];
 

@@ -70,8 +70,8 @@ fn remove(path: &str) -> io::Result<()> {
     }
 }
 
-/// Warns once if the disk last ran on another computer, because a copy made without `hostos template` keeps its
-/// identity and ignores its config.
+/// Warns once if the disk last ran on another computer. The disk may be a copy that was made without `hostos template`.
+/// In that case, the machine keeps the original's identity and ignores its own config.
 fn notice_move(reporter: &Reporter) {
     let Ok(now) = fs::read_to_string(identity::PRODUCT) else { return };
     let before = fs::read_to_string(COMPUTER).ok();

@@ -62,8 +62,8 @@ fn options() -> Options {
 /// The file that marks the presets as applied. If a power cut comes before it is written, they are applied again.
 const PRESETS_APPLIED: &str = "/var/lib/hostos/presets-applied";
 
-/// Enables the units that the config or the image requests. This happens once, so that units that an administrator
-/// disables stay disabled. `fresh` means that a config was just applied.
+/// Enables the units that the config or the image requests. This is not repeated at later boots, so if an administrator
+/// disables a unit, the unit stays disabled. `fresh` means that a config was just applied.
 pub(crate) fn apply_presets(fresh: bool) {
     let mark = Path::new(PRESETS_APPLIED);
     if mark.exists() && !fresh {

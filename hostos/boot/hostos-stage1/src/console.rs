@@ -37,7 +37,7 @@ pub fn all() -> &'static [Console] {
     &CONSOLES
 }
 
-/// Shows a line on every console. In a process other than PID 1, prints the line instead.
+/// Shows a line on every console. In a process other than PID 1, writes the line to standard error instead.
 pub fn say(line: &str) {
     if std::process::id() != 1 || !say_below(Path::new("/"), line) {
         let _ = writeln!(io::stderr(), "{line}");

@@ -39,7 +39,7 @@ pub(crate) fn main() -> ExitCode {
     ExitCode::FAILURE
 }
 
-/// Copies the files that the former system appended to the initramfs, if there are any, before the initramfs is
+/// Saves any files that the former system appended to the initramfs. They must be copied out before the initramfs is
 /// deleted.
 pub(crate) fn receive() -> io::Result<()> {
     let Ok(entries) = fs::read_dir(Path::new("/").join(APPENDED)) else { return Ok(()) };

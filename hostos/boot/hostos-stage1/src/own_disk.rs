@@ -66,8 +66,8 @@ pub fn find_root_drive(tree: &Path) -> Result<PathBuf, OwnDiskError> {
     })
 }
 
-/// Prefetches the start of the root with a few large reads, in place of the thousand scattered reads that a boot would
-/// otherwise wait for.
+/// Prefetches the start of the root filesystem with a few large reads. Without the prefetch, a boot would wait for a
+/// thousand scattered reads.
 fn read_ahead(disk: &File, root: Extent) {
     /// The number of bytes to prefetch. This covers the programs, which come first in a root image, before firmware and
     /// modules.

@@ -25,7 +25,8 @@ pub(crate) fn files(root: &Path, kind: &str) -> Vec<PathBuf> {
     by_name.into_values().filter(|path| fs::metadata(path).map_or(true, |meta| meta.is_file())).collect()
 }
 
-/// Returns a file's lines with their locations, without empty lines and comments. Adds a read error to `problems`.
+/// Returns each line of a file with its location, skipping empty lines and comments. If the file cannot be read, adds
+/// the error to `problems`.
 pub(crate) fn lines(path: &Path, problems: &mut Vec<Problem>) -> Vec<(String, String)> {
     let shown = path.display().to_string();
     match text_input::read(path) {

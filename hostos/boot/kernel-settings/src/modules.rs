@@ -82,7 +82,8 @@ impl ModuleOptions {
         own.map(|(_, options)| options.as_str()).collect::<Vec<_>>().join(" ")
     }
 
-    /// Returns whether a module is blacklisted, so that it is loaded only when requested by its own name.
+    /// Returns whether a module is blacklisted. A blacklisted module is loaded only when it is requested by its own
+    /// name.
     #[must_use]
     pub fn is_blacklisted(&self, module: &str) -> bool {
         self.blacklist.contains(&normal(module))

@@ -65,8 +65,8 @@ impl Parameters {
         all
     }
 
-    /// Lists the files that [`Parameters::read`] reads. `sysctl.conf` comes last, as Debian arranges with a link in
-    /// `sysctl.d`.
+    /// Lists the files that [`Parameters::read`] reads. `sysctl.conf` comes last. Debian achieves the same order with a
+    /// link in `sysctl.d`.
     pub(crate) fn files(root: &Path) -> Vec<PathBuf> {
         let mut files = directories::files(root, "sysctl.d");
         let old = root.join("etc/sysctl.conf");

@@ -38,8 +38,8 @@ impl Sleeper {
         Self { delay, state: State::Used }
     }
 
-    /// Returns the time until the next observation. Returns `None` while the machine is asleep, because then only a use
-    /// triggers an observation.
+    /// Returns the time until the next observation, or `None` while the machine is asleep. A sleeping machine is
+    /// observed only when something uses it.
     #[must_use]
     pub fn pause(&self) -> Option<Duration> {
         (self.state != State::Asleep).then(|| self.delay / CHECKS_PER_DELAY)

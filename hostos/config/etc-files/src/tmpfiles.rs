@@ -32,7 +32,8 @@ pub struct Line {
     pub user: Option<String>,
     /// The group's name or number.
     pub group: Option<String>,
-    /// Whether the mode, the user and the group each start with `:`, which applies them only to new files.
+    /// One flag each for the mode, the user and the group. A flag is set if its field starts with `:`, which means that
+    /// the field applies only to new files.
     pub only_new: [bool; 3],
     /// The age after which unused entries are removed.
     pub age: Option<Duration>,

@@ -8,8 +8,8 @@ use serde_json::{Map, Value};
 /// The path of the engine's settings.
 pub const PATH: &str = "/etc/docker/daemon.json";
 
-/// The path of the machine's base settings for the engine. If a config writes this file, the machine merges the
-/// `daemon.json` that was delivered to [`PATH`] into these settings.
+/// The path of the machine's base settings for the engine. If a config writes this file, the machine reads the
+/// `daemon.json` that was delivered to [`PATH`], and merges it into the base settings.
 pub const BASE: &str = "/etc/docker/daemon.base.json";
 
 /// The path of a copy of the user's engine settings as they were before the merge. rmachine needs this copy when it

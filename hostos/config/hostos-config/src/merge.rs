@@ -226,7 +226,8 @@ fn keyed<T: Keyed>(parent: &[T], child: &[T]) -> Vec<T> {
     keyed_without(parent, child, |_| false)
 }
 
-/// Merges keyed lists, but omits an entry that only the parent has if `gone` returns true for its key.
+/// Merges two keyed lists. If an entry is only in the parent's list and `gone` returns true for its key, the entry is
+/// omitted.
 fn keyed_without<T: Keyed>(parent: &[T], child: &[T], gone: impl Fn(&str) -> bool) -> Vec<T> {
     let same = |list: &[T], key: &str| list.iter().rfind(|entry| entry.key() == key).cloned();
     let mut result: Vec<T> = Vec::new();

@@ -43,7 +43,8 @@ pub fn parse(source: &[u8], name: &str) -> Result<(Config, Vec<Diagnostic>), Rej
     Ok((config, Rejected::new(diagnostics).diagnostics))
 }
 
-/// Sets a diagnostic's line and column to those of the value at its JSON path, or else of the nearest enclosing value.
+/// Sets a diagnostic's line and column by looking up its JSON path in `tree`. If there is no value at that path, uses
+/// the position of the nearest enclosing value.
 fn with_position(diagnostic: Diagnostic, tree: &Spanned) -> Diagnostic {
     let at = position(tree, &diagnostic.path);
     diagnostic.at(at)

@@ -1,6 +1,7 @@
 //! The applet `hostos`: `hostos ignition validate | translate | plan | apply`, and `hostos metadata`.
 //!
-//! `validate`, `translate` and `plan` work on any workstation and touch nothing; `plan` fetches what the config merges.
+//! `validate`, `translate` and `plan` work on any workstation and touch nothing; `plan` does fetch any configs that are
+//! to be merged.
 
 use std::ffi::OsString;
 use std::fs;

@@ -15,12 +15,14 @@ use crate::offline::needs_network;
 use crate::root::Root;
 use crate::sources::{CONFIG_DRIVES, Source, SourceError, USER_DATA, passed_in, read_files};
 
-/// The timeout for each download of vendor data. It is needed because the machine allows no login while it waits.
+/// The timeout for each download of vendor data. A timeout is needed because users cannot log in while the machine
+/// waits for the download.
 const VENDOR_TIMEOUT_SECONDS: i64 = 60;
 
 const CIDATA: [&str; 2] = ["/dev/disk/by-label/cidata", "/dev/disk/by-label/CIDATA"];
 
-/// The files of an OpenStack config drive (`config-2`) or of a NoCloud drive (`cidata`), as Proxmox attaches one.
+/// The files of a drive that a hypervisor such as Proxmox attaches. The drive is either an OpenStack config drive
+/// (`config-2`) or a NoCloud drive (`cidata`).
 #[derive(Debug, Default)]
 pub struct Drive {
     meta_data: Option<Source>,

@@ -43,7 +43,8 @@ pub fn mkswap(args: Vec<OsString>) -> ExitCode {
     run("mkswap", args, |call| format(&call, Format::Swap).map_err(|problem| (1, problem)))
 }
 
-/// Parses a command line and runs the command. A failure has an exit code and a message.
+/// Parses a command line and passes the result to `work`. If `work` fails, its error holds the exit code to return and
+/// the message to print.
 pub(crate) fn run<C: Parser>(
     program: &str,
     args: Vec<OsString>,

@@ -222,8 +222,8 @@ impl Writer<'_> {
     }
 }
 
-/// Returns the parts of a file in order. The first part is the configured contents, or the existing contents `kept` if
-/// none are configured. The appended parts follow.
+/// Returns the parts of a file in order: the configured contents, and then the appended parts. If no contents are
+/// configured, the file's existing contents (`kept`) come first instead.
 fn parts(contents: &FileContents, kept: Option<&[u8]>) -> Vec<Content> {
     let mut parts: Vec<Content> = Vec::new();
     match (&contents.base, kept) {

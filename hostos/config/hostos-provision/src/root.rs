@@ -199,8 +199,8 @@ impl OpenedPath {
         Ok(content)
     }
 
-    /// Writes the file atomically, even if the power fails. After a non-atomic write, a repeated run could find a
-    /// partial file and refuse to overwrite it.
+    /// Writes the file atomically, so that even a power cut cannot leave it partly written. Otherwise a repeated run
+    /// could find a partial file and refuse to overwrite it.
     pub(crate) fn write(
         &self,
         access: Access,

@@ -137,7 +137,7 @@ pub fn from_command_line(command_line: &str) -> Result<Option<Source>, SourceErr
     }
 }
 
-/// The user data of a config drive: a disk labelled `config-2`, as OpenStack attaches one.
+/// Reads the user data of an OpenStack config drive, which is a disk labelled `config-2`.
 ///
 /// # Errors
 /// Fails if a config drive exists but cannot be read.

@@ -320,7 +320,8 @@ impl Target {
     }
 }
 
-/// Applies a change to a user. `is_wanted` selects which of the resulting changes to the home directory are made.
+/// Applies a change to a user. The user's home directory may then need changes too. Each of those changes is made only
+/// if `is_wanted` returns true for it.
 fn ensure_user(
     root: &Root,
     accounts: &mut Accounts,

@@ -47,8 +47,8 @@ pub(crate) fn gzip_if_worthwhile(bytes: &[u8]) -> Option<Vec<u8>> {
     encoder.finish().ok().filter(|packed| packed.len() < bytes.len())
 }
 
-/// Whether the mode looks intentional, meaning that the owner can read and that permissions never increase from owner
-/// to group to others.
+/// Returns whether a mode looks intentional. In particular, the owner must be able to read, the group must have no
+/// permission that the owner lacks, and others must have no permission that the group lacks.
 pub(crate) fn is_usual_mode(mode: i64) -> bool {
     let [user, group, other] = [6, 3, 0].map(|shift| (mode >> shift) & 7);
     let is_usual = |class: i64| !matches!(class, 2 | 3);

@@ -71,7 +71,8 @@ struct Link {
 }
 
 impl Link {
-    /// Renders the `.network` file. `position` is the link's index, which ranks the routes that have no metric.
+    /// Renders the `.network` file. `position` is the link's index. It is added to the default route metric, so that
+    /// the routes of earlier links are preferred.
     fn text(&self, position: usize) -> String {
         let dhcp = match (self.dhcp4, self.dhcp6) {
             (true, true) => "yes",

@@ -128,7 +128,8 @@ pub(crate) struct Origins {
 }
 
 impl Origins {
-    /// Points a diagnostic at the source position of its value, or else of the nearest enclosing value.
+    /// Points a diagnostic at the position of its value in the original config. If that position is not recorded, uses
+    /// the position of the nearest enclosing value.
     pub(crate) fn locate(&self, diagnostic: Diagnostic) -> Diagnostic {
         let mut path = diagnostic.path.as_str();
         let Place { line, column, path } = loop {

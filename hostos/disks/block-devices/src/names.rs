@@ -98,8 +98,8 @@ fn ids(directory: &Path) -> Vec<String> {
     ids
 }
 
-/// Returns the `by-path` names of a Xen disk, or of a virtio, NVMe, ATA or plain SCSI disk on PCI. Other transports get
-/// no name rather than a wrong name.
+/// Returns a disk's `by-path` names. Xen disks are supported, as are virtio, NVMe, ATA and plain SCSI disks on PCI. Any
+/// other disk gets no name rather than a wrong name.
 fn paths(directory: &Path) -> Vec<String> {
     let parts: Vec<&str> = directory.iter().filter_map(|part| part.to_str()).collect();
     if let Some(disk) = parts.iter().find(|part| part.starts_with("vbd-")) {

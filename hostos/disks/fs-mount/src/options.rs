@@ -77,8 +77,8 @@ impl Options {
         self.data.iter().filter(is_kept).cloned().collect()
     }
 
-    /// Returns the flags with which a new bind mount must be remounted, because the call that creates a bind mount
-    /// ignores `ro` and similar flags.
+    /// Returns the flags for remounting a new bind mount, or `None` if no remount is needed. The kernel ignores `ro`
+    /// and similar flags when it creates a bind mount, so a remount has to apply them.
     pub(crate) fn restrictions_of_bind(&self) -> Option<MsFlags> {
         let restrictions = self.flags - MsFlags::MS_BIND - MsFlags::MS_REC - MsFlags::MS_SILENT;
         let is_new = self.flags.contains(MsFlags::MS_BIND) && !self.flags.contains(MsFlags::MS_REMOUNT);

@@ -111,7 +111,8 @@ impl Array {
     }
 }
 
-/// Starts the arrays that [`CONFIG`] lists and that do not run yet, and returns warnings. It runs `modprobe`.
+/// Starts each array listed in [`CONFIG`], unless the array is already running. Returns warnings. This function runs
+/// `modprobe`.
 #[must_use]
 pub fn start_listed() -> Vec<String> {
     let (arrays, mut warnings) = match text_input::read(CONFIG) {

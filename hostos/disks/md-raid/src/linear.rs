@@ -1,7 +1,7 @@
 //! Assembles linear arrays with the device mapper on kernels that lack the linear RAID driver, such as Debian's 6.12.
 //!
-//! The superblocks are never modified, so after a rollback to a kernel that has the driver, that kernel can still start
-//! the array.
+//! The superblocks are never modified. If the machine rolls back to a kernel with the driver, that kernel can therefore
+//! still start the array.
 
 use std::fs::{self, File};
 use std::io;
@@ -56,8 +56,8 @@ fn load_module(name: &str) -> io::Result<bool> {
     Ok(Command::new("/usr/bin/modprobe").arg(name).output()?.status.success())
 }
 
-/// Encodes a device-mapper target for each member, in the array's order. Returns `None` unless each role occurs exactly
-/// once.
+/// Encodes a device-mapper target for each member, in the array's order. Returns `None` unless each active position
+/// (role) in the array has exactly one member.
 fn table(mut extents: Vec<(&Path, Extent)>, active: u32) -> Option<Vec<Vec<u8>>> {
     extents.retain(|(_, extent)| u32::from(extent.role) < active);
     extents.sort_by_key(|(_, extent)| extent.role);

@@ -67,8 +67,8 @@ pub fn end_after(limit: Duration) {
     });
 }
 
-/// Completes the last word, which may be empty. `values` supplies the candidates for arguments whose values the program
-/// knows, and returns nothing for other arguments.
+/// Completes the last word, which may be empty. `values` returns the candidates for an argument, or `None` if the
+/// program does not know that argument's values.
 pub fn answer(
     mut root: Command,
     words: &[String],
@@ -256,7 +256,8 @@ mod tests {
         ])
     }
 
-    /// Returns the candidates for a line's last word, separated by spaces, with `+files` if file names are offered.
+    /// Completes the last word of a line, and returns the candidates joined by spaces. Appends `+files` if file names
+    /// are offered too.
     fn at(line: &str) -> String {
         let words: Vec<String> = line.split(' ').map(str::to_owned).collect();
         let answer = answer(command(), &words, |position| match position.argument {

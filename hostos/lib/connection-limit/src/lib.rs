@@ -1,7 +1,7 @@
 //! Limits a listener's connections, and reserves file descriptors for a daemon's own files.
 //!
-//! The kernel always hands out the lowest free descriptor. So the descriptor number of an accepted socket shows that
-//! the process is using at least that many descriptors, and nothing else has to be counted.
+//! The kernel always hands out the lowest free descriptor. If an accepted socket gets the number N, the process must
+//! therefore be using at least N descriptors. Nothing else has to be counted.
 
 mod refusal;
 #[cfg(test)]

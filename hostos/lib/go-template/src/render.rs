@@ -21,8 +21,8 @@ pub enum Missing {
 /// The maximum number of bytes that one rendering may produce, counting both output and intermediate values. The limit
 /// stops runaway loops and strings that keep doubling.
 const BUDGET: usize = 64 << 20;
-/// The bytes charged to the budget for each rendering step and for each element of a value, in addition to their own
-/// size.
+/// The fixed overhead in bytes for each rendering step and for each element of a value. It is charged to the budget on
+/// top of the actual size.
 const STEP: usize = 32;
 
 pub(crate) fn render(

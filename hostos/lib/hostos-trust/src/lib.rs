@@ -83,8 +83,8 @@ impl Sources {
         Self { public, files }
     }
 
-    /// Returns all roots, and separately the certificates from the files. An unreadable file is skipped, so a
-    /// connection that needs it fails with a certificate error.
+    /// Returns a store with all trusted roots, and a list of just the certificates that came from files. An unreadable
+    /// file is skipped. If a connection needs a CA from that file, the connection fails with a certificate error.
     #[must_use]
     pub fn load(&self) -> (RootCertStore, Vec<CertificateDer<'static>>) {
         let mut roots = RootCertStore::empty();

@@ -1,7 +1,7 @@
 //! Finds the container that a docker client runs, from the client's command line.
 
-/// Returns the name of the container that a docker client with these arguments stays attached to, or `None` if there is
-/// no such container. The name is empty for an unnamed container.
+/// Given the command line of a docker client, returns the name of the container that the client stays attached to. The
+/// name is empty for an unnamed container. Returns `None` if the command does not stay attached to a container.
 #[must_use]
 pub fn attached_container<'a>(arguments: &[&'a str]) -> Option<&'a str> {
     if arguments.first()?.rsplit('/').next() != Some("docker") {

@@ -88,8 +88,9 @@ impl FromStr for Selector {
     }
 }
 
-/// Returns whether a metric is a counter. If the page has no `# TYPE` line for `name`, the name's suffix decides. This
-/// is needed for the series of a histogram and for OpenMetrics' counters, whose `# TYPE` line has a different name.
+/// Returns whether a metric is a counter. If the page has no `# TYPE` line for `name`, the name's suffix decides. The
+/// series of a histogram and OpenMetrics' counters need this fallback, because their `# TYPE` line uses a different
+/// name.
 fn is_counter(name: &str, page: &str) -> bool {
     let prefix = format!("# TYPE {name} ");
     match page.lines().find_map(|line| line.trim().strip_prefix(&prefix)) {

@@ -26,8 +26,8 @@ pub fn explain(program: &Path) -> Option<String> {
         .then(|| format!("cannot execute: required file not found: the {kind} {}{hint}", name.escape_debug()))
 }
 
-/// Returns whether the machine's operator supplied the program's loader below /opt. The program's libraries may still
-/// be missing.
+/// Returns whether the program's dynamic loader is below /opt, which means that the machine's operator supplied it. The
+/// program's libraries may still be missing.
 #[must_use]
 pub fn is_supplied(program: &Path) -> bool {
     let real = || std::fs::canonicalize(str::from_utf8(loader(&head(program)?)?).ok()?).ok();

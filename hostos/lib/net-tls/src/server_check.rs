@@ -19,8 +19,9 @@ use crate::version1::Version1;
 pub enum ServerCheck {
     /// A certificate that one of these CAs issued for the server's name.
     Roots(Arc<RootCertStore>),
-    /// Accepts the same certificates as `Roots`, and also a listed CA's own certificate if it has the server's name.
-    /// This supports setups in which one certificate from `openssl req -x509` serves as both CA and server, as Go does.
+    /// Accepts the same certificates as `Roots`. As in Go, a listed CA's own certificate is also accepted if it has the
+    /// server's name. One certificate from `openssl req -x509` can thus serve as both the CA and the server's
+    /// certificate.
     RootsOrOwnCa(Arc<Authorities>),
     /// Accepts the same certificates as `Roots`, and also any listed certificate that is currently valid for the
     /// server's name, regardless of its issuer.

@@ -1,5 +1,5 @@
-//! Writes to standard output, and exits quietly if a reader such as `head` has closed the pipe, where `println!` would
-//! panic. For command-line programs only, not for daemons.
+//! Writes to standard output. If a reader such as `head` has closed the pipe, the program exits quietly, whereas
+//! `println!` would panic. For command-line programs only, not for daemons.
 
 use std::io::{ErrorKind, Write};
 

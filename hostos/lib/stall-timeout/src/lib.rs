@@ -21,8 +21,8 @@ pub struct StallTimeout {
 }
 
 impl StallTimeout {
-    /// Creates the timeout. `limit` must also cover the time that the connection's buffers take to drain after the last
-    /// read.
+    /// Creates the timeout. After the last of an upload's data has been read, the connection's buffers still have to
+    /// drain. `limit` must be long enough to cover that time too.
     #[must_use]
     pub fn new(limit: Duration) -> Self {
         Self { limit, progress: Arc::default() }

@@ -39,8 +39,8 @@ impl Backoff {
         self.attempts
     }
 
-    /// Records an attempt. The pause before the next attempt varies randomly by a tenth, so that machines that started
-    /// together drift apart.
+    /// Records an attempt. The pause before the next attempt is shortened at random by up to a tenth, so that machines
+    /// do not keep retrying in step after starting together.
     pub(crate) fn attempt(&mut self, now: Instant, random: &mut SmallRng) {
         let Pace(first, longest) = self.pace;
         let pause = first.saturating_mul(2u32.saturating_pow(self.attempts)).min(longest);

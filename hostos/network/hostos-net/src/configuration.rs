@@ -44,8 +44,8 @@ impl Configuration {
         warnings
     }
 
-    /// Returns the names of the virtual links to configure as soon as they appear. Only exact names are returned, since
-    /// a pattern may also match the links of containers and VPNs.
+    /// Returns the names of the virtual links that must be configured as soon as they appear. Patterns are omitted,
+    /// since a pattern may also match the links of containers and VPNs.
     pub(crate) fn full_names(&self) -> Vec<&str> {
         let matched = self.files.iter().flat_map(|(file, _)| file.matching.full_names());
         matched.chain(self.netdevs.iter().map(|netdev| netdev.name.as_str())).collect()
@@ -102,8 +102,8 @@ impl Configuration {
         self.matching(&Device { link: link.clone(), ..Device::default() }).first().map(|&(file, _)| file)
     }
 
-    /// Returns the file that configures a link. A virtual link is not configured by a file that matches every link.
-    /// Loopback and the links of the engine and its containers are left alone.
+    /// Returns the file that configures a link. If a file matches every link, it applies only to physical links.
+    /// Returns `None` for loopback, and for links that belong to the engine or its containers.
     pub(crate) fn declared(&self, device: &Device) -> Option<&(NetworkFile, Stacking)> {
         let name = device.link.name.as_str();
         let is_engines = name.starts_with("docker")

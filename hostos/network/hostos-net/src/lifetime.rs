@@ -19,8 +19,8 @@ pub(crate) struct Lifetime {
 }
 
 impl Lifetime {
-    /// Computes the deadlines from the renewal, rebinding and lease times that a server granted `age` ago. A renewal or
-    /// rebinding time of zero selects the client's default.
+    /// Computes a lease's deadlines. `renew`, `rebind` and `valid` are the durations that the server granted, and `age`
+    /// is the time that has passed since then. If `renew` or `rebind` is zero, the client's default is used.
     pub(crate) fn new(
         renew: Duration,
         rebind: Duration,

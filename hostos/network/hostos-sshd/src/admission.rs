@@ -19,8 +19,9 @@ pub(crate) struct Startups {
 }
 
 impl Startups {
-    /// Admits a client, or returns the `sshd_config` keyword whose limit is reached. `chance` is a random number below
-    /// 100, which decides whether `MaxStartups` drops the client before the full limit is reached.
+    /// Admits a client. If a limit is reached, returns that limit's `sshd_config` keyword as the error. `MaxStartups`
+    /// can drop clients at random before its full limit is reached. For that decision, the caller supplies `chance`, a
+    /// random number below 100.
     pub(crate) fn admit(
         &mut self,
         client: IpAddr,

@@ -12,7 +12,8 @@ use crate::accounts::Account;
 use crate::keys;
 use crate::rights::Rights;
 
-/// Returns the rights of a client at `peer` that holds the certificate's key. The error names the check that failed.
+/// Returns the rights that a certificate grants to its holder, who connects from `peer`. The error names the check that
+/// failed.
 pub(crate) fn authorized(
     certificate: &Certificate,
     account: &Account,

@@ -58,8 +58,8 @@ impl UserLine {
     }
 }
 
-/// Returns the rights that the key `offered` gives a client at `peer`, or `None` if it is not among the account's keys.
-/// `patterns` are the arguments of `AuthorizedKeysFile`.
+/// Returns the rights of a client that connects from `peer` with the key `offered`. Returns `None` if that key is not
+/// among the account's keys. `patterns` are the arguments of `AuthorizedKeysFile`.
 pub(crate) fn authorized(
     account: &Account,
     patterns: Option<&[String]>,

@@ -66,7 +66,8 @@ pub(crate) enum OptionError {
 }
 
 impl Rights {
-    /// Returns the rights that `options`, a result of [`split`], give a client at `peer` at the time `now`.
+    /// Evaluates a key's options for a client that connects from `peer` at the time `now`, and returns the client's
+    /// rights. `options` comes from [`split`].
     pub(crate) fn of(options: &str, peer: IpAddr, now: Timestamp) -> Result<Self, OptionError> {
         let mut rights = Self::default();
         for option in list(options) {

@@ -45,8 +45,9 @@ pub(crate) enum ServeError {
 struct Server {
     options: Arc<Options>,
     key: PrivateKey,
-    /// The listen addresses that `sshd_config` had at startup, unless the command line overrides them. The supervisor
-    /// may listen on more addresses, but connections to those are refused.
+    /// The listen addresses that `sshd_config` had at startup. This is `None` if the command line overrides them. The
+    /// supervisor may listen on additional addresses, but the server refuses connections to an address outside this
+    /// list.
     addresses: Option<Vec<SocketAddr>>,
     limit: Limit,
     state: Mutex<(Watched, Startups)>,

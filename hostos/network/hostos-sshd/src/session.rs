@@ -38,8 +38,8 @@ pub(crate) struct Connection {
     config: Arc<Config>,
     ends: Ends,
     refused_keys: usize,
-    /// The algorithm of the key that the client offered last. It is saved because russh does not pass it again for a
-    /// certificate.
+    /// The algorithm of the key that the client offered last. It is saved because russh does not repeat the algorithm
+    /// when it later passes the client's certificate.
     offered: Option<Algorithm>,
     login: Option<Login>,
     logged_in: mpsc::Sender<Option<UserLine>>,

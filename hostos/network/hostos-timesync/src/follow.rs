@@ -64,8 +64,8 @@ pub async fn set_once(
     Err(last)
 }
 
-/// Keeps a clock synchronised for ever. The file `noted` exists while the clock is known to be right. `after` is called
-/// after each comparison with a server.
+/// Keeps a clock synchronised for ever. `noted` is the path of a marker file, which exists while the clock is known to
+/// be right. The callback `after` runs each time the clock has been compared with a server.
 pub async fn follow(
     servers: impl Servers,
     clock: impl Clock,

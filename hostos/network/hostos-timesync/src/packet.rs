@@ -1,7 +1,7 @@
 //! Encodes and decodes SNTP packets. It uses no socket or clock.
 //!
-//! NTP timestamps count seconds since 1900 in 32 bits, and wrap in 2036, so one timestamp stands for several times.
-//! Decoding picks the time that is nearest to the caller's `floor`.
+//! NTP timestamps count seconds since 1900 in 32 bits, and wrap in 2036, so one timestamp can mean several dates.
+//! Decoding picks the date that is nearest to the caller's `floor`.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 

@@ -25,7 +25,8 @@ pub struct Standstill {
 }
 
 impl Standstill {
-    /// Returns how far the clock has fallen behind because the machine was paused since the last reading.
+    /// Records a reading. If the machine has been paused since the previous reading, returns how far the clock fell
+    /// behind.
     pub fn read(&mut self, now: Reading) -> Option<Duration> {
         let before = self.last.replace(now)?;
         let passed = now.hardware.duration_since(before.hardware).ok()?;

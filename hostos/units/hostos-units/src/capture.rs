@@ -32,7 +32,8 @@ struct Capture {
     line: Vec<u8>,
 }
 
-/// The length in bytes at which an unfinished line is cut. A piece can exceed this length by up to one read.
+/// The length in bytes at which an unfinished line is cut. The line can first grow past this length by up to the size
+/// of one read.
 const LONGEST_LINE: usize = 48 * 1024;
 /// The number of bytes to read from one process before serving the other processes.
 const TURN: usize = 64 * 1024;

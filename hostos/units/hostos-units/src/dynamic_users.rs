@@ -1,8 +1,9 @@
 //! Allocates the UIDs of dynamic users. A UID is derived from the checksum of the user's name, unless another user has
 //! that UID.
 //!
-//! A UID is reserved while one of the user's units runs. If the user has persistent files, a symlink from the UID to
-//! the name reserves the UID permanently, so that no other unit can get the UID and with it those files.
+//! A UID is reserved while one of the user's units runs. If the user has persistent files, the UID is reserved
+//! permanently by a symlink from the UID to the name. Otherwise another unit could get the same UID, and would then own
+//! those files.
 
 use std::collections::BTreeMap;
 use std::ops::Range;

@@ -394,8 +394,8 @@ fn open_null() -> Option<OwnedFd> {
     OpenOptions::new().read(true).write(true).open("/dev/null").ok().map(OwnedFd::from)
 }
 
-/// Duplicates the descriptor that a path `/proc/PID/fd/N` names. Reopening the path would fail for a socket, and would
-/// lose the position in a file.
+/// Duplicates a process's descriptor, given a path of the form `/proc/PID/fd/N`. Reopening the path would fail for a
+/// socket, and would lose the position in a file.
 fn descriptor_of_process(path: &Path) -> Option<OwnedFd> {
     use rustix::process::{Pid, PidfdFlags, PidfdGetfdFlags, pidfd_getfd, pidfd_open};
     let (pid, number) = path.to_str()?.strip_prefix("/proc/")?.split_once("/fd/")?;

@@ -26,8 +26,8 @@ impl OpenFiles {
         Self { soft: current.unwrap_or(u64::MAX), hard: maximum.unwrap_or(u64::MAX) }
     }
 
-    /// Adds the open-files limit to a unit's limits, capped at `fs.nr_open`. The kernel rejects higher values,
-    /// including "infinity".
+    /// Adds the limit on open files to a unit's limits. The value is capped at `fs.nr_open`, because the kernel rejects
+    /// anything higher, including "infinity".
     pub(crate) fn apply(self, limits: &mut Vec<(u32, u64, u64)>, kernel_maximum: u64) {
         let own =
             limits.iter().position(|limit| limit.0 == libc::RLIMIT_NOFILE).map(|index| limits.remove(index));

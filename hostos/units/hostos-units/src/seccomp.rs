@@ -167,9 +167,9 @@ fn forbidden(confinement: &Confinement) -> Result<Rules, BackendError> {
 const CLONE_NEWTIME: i32 = 0x80;
 const SCHED_DEADLINE: i32 = 6;
 
-/// Returns the rules that disable newer system calls that could bypass the unit's restrictions: `clone3`, `openat2` and
-/// `fchmodat2`. The first two pass their arguments in memory, where a filter cannot inspect them. Programs then fall
-/// back to the older calls, which the filters do inspect.
+/// Returns the rules that disable `clone3`, `openat2` and `fchmodat2` where these newer system calls could bypass the
+/// unit's restrictions. The first two pass their arguments in memory, which a filter cannot inspect. When a call is
+/// disabled, programs fall back to the older call, which the filters do inspect.
 fn unsupported(confinement: &Confinement) -> Rules {
     let mut rules = Rules::default();
     if confinement.forbidden_namespaces != 0 {

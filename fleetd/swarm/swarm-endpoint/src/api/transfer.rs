@@ -156,8 +156,8 @@ async fn next(engine: &Engine, messages: &mut Messages) -> Result<Option<Value>>
     }
 }
 
-/// Returns the final error message if any machine failed. A machine that went down is ignored as long as another
-/// succeeded.
+/// Returns the final message that lists the machines' errors, or `None` if no machine failed. If at least one machine
+/// succeeded and the failed machines were merely unreachable, the message is a status instead of an error.
 fn failure<T>(outcomes: &Answers<Result<T>>) -> Option<Value> {
     let errors: Vec<_> =
         outcomes.iter().filter_map(|(engine, it)| Some(engine.blame(it.as_ref().err()?.clone()))).collect();

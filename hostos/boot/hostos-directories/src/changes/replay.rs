@@ -69,8 +69,8 @@ fn apply(root: &OwnedFd, change: &Change) -> Result<(), Errno> {
     }
 }
 
-/// Opens the parent directory of `path`. No symbolic link or mount may lead out of the filesystem, where the replayed
-/// calls would change real files.
+/// Opens the parent directory of `path` without following symbolic links or crossing mounts. Either could lead out of
+/// the shared filesystem, and outside it the replayed calls would change real files.
 fn parent<'a>(root: &OwnedFd, path: &'a Path) -> Result<(OwnedFd, &'a OsStr), Errno> {
     let (parent, name) = path.parent().zip(path.file_name()).ok_or(Errno::EINVAL)?;
     let inside =

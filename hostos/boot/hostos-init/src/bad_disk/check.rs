@@ -21,7 +21,8 @@ use crate::{keep, watchdog};
 
 const LOG: &str = "/var/log/e2fsck.log";
 const LARGEST_LOG: usize = 1 << 20;
-/// The maximum number of e2fsck's lines to show. A serial console would slow down the repair of a badly damaged disk.
+/// The maximum number of lines of e2fsck's output to show. If a disk is badly damaged, printing every line on a serial
+/// console would slow down the repair.
 const LINES_SHOWN: usize = 200;
 
 /// The check policy that the kernel arguments request.

@@ -10,7 +10,8 @@ const DIRECTORY: &str = "/var/lib/fleet/tls";
 /// The primary group of the user `core`. The supervisor also treats this group's members as administrators.
 const GROUP: u32 = 500;
 
-/// Makes the key readable by the group. Files that are renewed later inherit the group from their directory.
+/// Lets the administrators' group read the key with which the machine connects to its cluster's store. When the TLS
+/// files are renewed, the new files inherit that group from their directory.
 pub(crate) fn share() -> io::Result<()> {
     share_with(Path::new(DIRECTORY), GROUP)
 }

@@ -24,7 +24,8 @@ struct Filesystem {
     kind: String,
 }
 
-/// Freezes all filesystems, or those at `paths`, and returns their number. After an error none stays frozen.
+/// Freezes the filesystems mounted at `paths`, or all filesystems if `paths` is `None`. Returns how many are frozen. If
+/// freezing fails, all filesystems are thawed.
 pub(super) fn freeze(paths: Option<&[String]>) -> io::Result<usize> {
     let mut chosen = mounted()?;
     if let Some(paths) = paths {

@@ -13,7 +13,8 @@ const STATE: &str = "/var";
 /// The minimum number of freed bytes that is worth a trim.
 const THRESHOLD: u64 = 16 << 20;
 
-/// The path of the write counter and its watcher, or `None` on a machine that does not trim.
+/// The path of the disk's write counter, paired with the watcher that decides when to trim. It is `None` on a machine
+/// that does not trim.
 static WATCHER: Mutex<Option<(PathBuf, Watcher)>> = Mutex::new(None);
 
 /// Starts watching the filesystem on `device`, if the machine runs under QEMU.
@@ -81,8 +82,8 @@ struct Watcher {
 }
 
 impl Watcher {
-    /// Records a sample, and returns whether to trim now. The trim is delayed until the check after the one that found
-    /// freed blocks, because by then the journal has committed the change.
+    /// Records a sample, and returns whether to trim now. When a check finds freed blocks, the trim is delayed until
+    /// the next check. By then, the filesystem's journal has committed the change.
     fn observe(&mut self, now: Sample) -> bool {
         let freed = self.has_freed(now);
         if freed {

@@ -10,8 +10,8 @@ const NOT_RESTRICTING: &str = "AcceptEnv Banner ClientAliveCountMax ClientAliveI
 /// Words that select, or seem to select, the clients to which other lines apply.
 const STRUCTURE: [&str; 6] = ["Match", "Include", "Host", "User", "Group", "Address"];
 
-/// The prefixes of keywords of the ssh client and of other OpenSSH builds. An initial capital letter is not enough to
-/// recognise a keyword, since a user's name may start with a capital too.
+/// Prefixes that identify a word as a keyword of the ssh client or of another OpenSSH build. An initial capital letter
+/// is not enough to recognise a keyword, since a user's name may start with a capital too.
 const KEYWORD_PREFIXES: &str = "Connect Control Forward Hash Identity Send Server Show Strict Use Visual";
 
 /// Parts of words that suggest an access rule.

@@ -106,7 +106,8 @@ const KEYWORDS: &[(&str, Value, InMatch)] = &[
     ),
 ];
 
-/// The algorithms that the server offers by default, and the algorithms that it offers only on request.
+/// The server's algorithms. Each entry has a keyword, the algorithms offered by default, and the algorithms offered
+/// only on request.
 pub(super) const ALGORITHMS: [(&str, &str, &str); 3] = [
     (
         "Ciphers",

@@ -140,7 +140,8 @@ impl Policy {
         defaults
     }
 
-    /// Decides a request. `resolve` must resolve the symbolic links in a directory's path, since `/bin` is `/usr/bin`.
+    /// Decides whether the rules allow a request. `resolve` must resolve the symbolic links in a directory's path, so
+    /// that `/bin` and `/usr/bin` count as the same directory.
     pub fn decide(&self, request: &Request<'_>, resolve: &dyn Fn(&str) -> String) -> Verdict {
         let defaults = self.defaults(request.user);
         let is_administrator = is_administrator(request.user);

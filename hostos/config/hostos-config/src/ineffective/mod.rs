@@ -16,9 +16,12 @@ use crate::types::{Config, File, Resource, Unit};
 /// The maximum depth to which nested configs are examined here. Deeper configs are examined on the machine.
 const MAX_DEPTH: usize = 2;
 
-/// Returns all warnings about settings without effect, including those in merged configs. The warnings cover
-/// [`ineffective_entries`], the lines of inline `sshd_config`, `sudoers` and `tmpfiles.d` files, and the programs,
-/// units and partitions that no machine has. `name` identifies the config in the warnings.
+/// Returns all warnings about settings that have no effect, both in the config and in the configs that it merges.
+/// `name` identifies the config in the warnings. The warnings cover:
+///
+/// - everything that [`ineffective_entries`] reports;
+/// - single lines of inline `sshd_config`, `sudoers` and `tmpfiles.d` files;
+/// - references to programs, units and partitions that no machine has.
 #[must_use]
 pub fn ineffective(config: &Config, name: &str) -> Vec<Diagnostic> {
     let mut is_whole = true;
@@ -77,16 +80,16 @@ fn with_children(config: &Config, is_whole: &mut bool, depth: usize) -> Config {
     children.merge.iter().fold(config.clone(), |whole, resource| crate::merge(&whole, &child(resource)))
 }
 
-/// Returns a warning for each file, unit and password that has no effect at all, as opposed to having single lines
-/// without effect.
+/// Returns a warning for each file, unit and password that has no effect at all. Single ineffective lines within a file
+/// are not reported here.
 #[must_use]
 pub fn ineffective_entries(config: &Config, name: &str) -> Vec<Diagnostic> {
     entry_warnings(config, name, true)
 }
 
-/// Implements [`ineffective_entries`]. `is_whole` is false if a part of the config has yet to be fetched. Since that
-/// part may add or enable any unit, there is then no warning about unknown units, or about firewall rules whose unit is
-/// not enabled.
+/// Implements [`ineffective_entries`]. `is_whole` is false if a part of the config has yet to be fetched. That part may
+/// add or enable any unit, so two warnings are then omitted: that a unit is unknown, and that the unit for the firewall
+/// rules is not enabled.
 fn entry_warnings(config: &Config, name: &str, is_whole: bool) -> Vec<Diagnostic> {
     let mut found = Vec::new();
     let mut warn = |at: String, what: &str, reason: &str| {
@@ -181,7 +184,7 @@ fn use_of(unit: &Unit) -> Option<&'static str> {
     }
 }
 
-/// Explains why a unit is missing. Returns `None` if a part of the config that has yet to be fetched may add the unit.
+/// Explains why a unit is missing. Returns `None` if an unfetched part of the config may still add the unit.
 fn why_missing(unit: &str, is_whole: bool) -> Option<String> {
     let known = table::MISSING_UNITS.iter().find(|(patterns, _)| is_listed(patterns, unit));
     match known {

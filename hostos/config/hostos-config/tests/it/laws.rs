@@ -147,8 +147,8 @@ fn without_joined_lists(mut config: Config) -> Config {
     config
 }
 
-/// Drops the headers that have no value. Merging does not preserve such a header: it disappears when it removes the
-/// parent's header of the same name.
+/// Drops the HTTP headers that have no value. In a merge, a header without a value removes the parent's header of the
+/// same name, and is then dropped too.
 fn without_removed_headers(mut config: Config) -> Config {
     for file in &mut config.storage.files {
         file.contents.http_headers.retain(|header| header.value.is_some());

@@ -1,4 +1,5 @@
-//! Edits one of the four account files, whose lines have colon-separated fields. Other lines are kept unchanged.
+//! Edits one of the account files `passwd`, `shadow`, `group` and `gshadow`. Each line consists of colon-separated
+//! fields. Lines that are not edited are kept as they are.
 
 /// The positions of the fields in a line. The name is always at position 0.
 pub(super) mod column {

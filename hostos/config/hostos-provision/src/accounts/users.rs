@@ -100,9 +100,9 @@ impl Accounts {
         self.shadow.add([name, hash, self.today.to_string(), min, max, warn, empty(), empty(), empty()]);
     }
 
-    /// Returns whether a new user may adopt an existing group of the same name. This is allowed only for the unused
-    /// groups of daemons, which the image ships without the matching users. Other groups grant rights, and a user must
-    /// not gain those rights just by having the group's name.
+    /// Returns whether a new user may adopt an existing group of the same name. The image ships some daemons' groups
+    /// without the matching users. Only these groups may be adopted, and only while they are unused. Other groups grant
+    /// rights, and a user must not gain those rights just by having the group's name.
     fn is_unused_group(&self, name: &str, gid: u32) -> bool {
         const DAEMONS: [&str; 2] = ["etcd", "fleet"];
         DAEMONS.contains(&name)

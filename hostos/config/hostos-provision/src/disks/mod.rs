@@ -111,8 +111,8 @@ pub(crate) fn write(plan: DiskPlan, storage: &Storage) -> Result<Vec<String>, Di
     Ok(arrays)
 }
 
-/// Mounts each filesystem that has a `path` and a mountable format at that path below `root`. The filesystems stay
-/// mounted until the returned guard is dropped.
+/// Mounts each filesystem at its `path` below `root`. A filesystem is skipped if it has no `path` or its format cannot
+/// be mounted. The filesystems stay mounted until the returned guard is dropped.
 pub(crate) fn mount(storage: &Storage, root: &std::path::Path) -> Result<Mounts, DiskError> {
     let mut wanted: Vec<_> =
         storage.filesystems.iter().filter(|filesystem| mounts::is_mounted(filesystem)).collect();

@@ -59,8 +59,8 @@ pub(super) fn arrange(old: &Table, partitions: &[Partition], room: Room) -> Resu
     Ok(disk.table)
 }
 
-/// Returns a desired partition's number, looking it up by label if the config gives none. Returns 0 if no partition
-/// matches.
+/// Returns the number of a desired partition. If the config gives no number, looks the partition up by its label in the
+/// old table, and returns 0 if no label matches.
 fn existing(old: &Table, desired: &Partition) -> u32 {
     if desired.number > 0 {
         return u32::try_from(desired.number).unwrap_or(u32::MAX);

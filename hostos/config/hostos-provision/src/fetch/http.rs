@@ -81,7 +81,8 @@ fn meaning(status: u16) -> &'static str {
 }
 
 impl HttpError {
-    /// Whether a retry may succeed, which is the case if there was no response or a server error.
+    /// Returns whether a retry may succeed. Connection failures and server errors are worth retrying. A rejected
+    /// certificate is retried only while `attempt` is below `TRUST_TRIES`.
     fn is_passing(&self, attempt: u32) -> bool {
         match self {
             Self::Connection { .. } => true,

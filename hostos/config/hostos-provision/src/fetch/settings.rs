@@ -89,8 +89,8 @@ fn is_local(host: &str) -> bool {
         || host.parse::<IpAddr>().is_ok_and(|address| address.is_loopback())
 }
 
-/// Returns whether an entry of `noProxy` covers an address. An entry is `*`, or a host, domain, address or network with
-/// an optional port.
+/// Returns whether an entry of `noProxy` covers an address. An entry is `*`, a network, a host, a domain or an IP
+/// address. The last three may include a port.
 fn covers(exempt: &str, address: &Address) -> bool {
     let exempt = exempt.trim().to_ascii_lowercase();
     if exempt == "*" {

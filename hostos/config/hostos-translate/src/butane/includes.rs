@@ -14,7 +14,8 @@ const MAX_ENTRIES: usize = 5000;
 /// The maximum number of included configs. It also stops a config that merges itself.
 const MAX_CONFIGS: usize = 32;
 
-/// The source of local files, and counters of how much a config and its merged configs have included so far.
+/// Provides the local files that a config includes, and counts how much has been included so far. The counts also cover
+/// merged configs.
 pub(crate) struct Includes<'f> {
     files: &'f dyn Files,
     bytes: Cell<usize>,

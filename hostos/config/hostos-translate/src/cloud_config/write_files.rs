@@ -75,8 +75,8 @@ fn decode(content: &Node, encoding: Option<&Node>) -> Result<(Vec<u8>, bool)> {
     Ok(if plain.len() > 64 << 10 { (packed, true) } else { (plain, false) })
 }
 
-/// Parses a file mode as octal. YAML generators write modes in decimal, such as 420 for 0644, so a number is read as
-/// decimal if only that reading gives a usual mode.
+/// Parses a file mode, normally as octal. YAML generators, however, write modes in decimal, such as 420 for 0644. So if
+/// a number is a usual mode in decimal but not in octal, it is read as decimal.
 fn mode(node: &Node) -> Result<i64> {
     let text = node.text()?;
     let octal = i64::from_str_radix(text.trim_start_matches("0o"), 8).ok();

@@ -93,7 +93,8 @@ pub(crate) struct Granted {
 pub(crate) struct Answer {
     pub(crate) server: Vec<u8>,
     pub(crate) addresses: Vec<Granted>,
-    /// The time after which to renew the lease. If this or the rebinding time is zero, the client chooses the time.
+    /// The time after which to renew the lease. Zero lets the client choose the time. The same rule applies to the
+    /// rebinding time.
     pub(crate) renew_after: Duration,
     pub(crate) rebind_after: Duration,
     pub(crate) dns: Vec<IpAddr>,

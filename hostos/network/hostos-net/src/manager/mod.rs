@@ -1,8 +1,8 @@
 //! Brings up a machine's network as its `.network` files declare, and then maintains it.
 //!
 //! A physical link that no file matches uses DHCP. Each link has its own task, which never gives up, since a server may
-//! return or a cable be plugged in again. The kernel's events start and end these tasks (`running`) and drive them
-//! (`link`); the decisions are in `state`.
+//! return or a cable be plugged in again. The module `running` starts and ends these tasks in response to the kernel's
+//! events. `link` implements the task, which is driven by those events too, and `state` makes its decisions.
 
 mod learned;
 mod link;
@@ -43,8 +43,8 @@ use self::running::Running;
 /// How much longer to wait for a lease once a router has provided an IPv6 address.
 const LEASE_AFTER_IPV6: Duration = Duration::from_secs(10);
 
-/// The link index under which a machine without any network card reports `NoLink`, so that waiting for the network
-/// fails with that error. No real link has this index.
+/// A placeholder link index that no real link has. If a machine has no network card, the error `NoLink` is reported for
+/// this index. Waiting for the network then fails with that error.
 const MISSING_LINK: u32 = 0;
 
 /// The paths of the files that the network manager writes.

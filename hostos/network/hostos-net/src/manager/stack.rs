@@ -13,8 +13,8 @@ use crate::links::{Links, NetworkError};
 /// The maximum depth of stacked links, such as a bridge on a VLAN on a bond.
 const MAX_ROUNDS: usize = 6;
 
-/// Creates and deletes virtual links to get from the configuration `old` to `configuration`, and returns all links.
-/// Only links for which `may_join` is true become ports.
+/// Creates and deletes virtual links so that they match `configuration`, and returns all links. `old` is the previous
+/// configuration. A link becomes a port of a bond or bridge only if `may_join` returns true for it.
 pub(super) async fn build(
     links: &Links,
     configuration: &Configuration,

@@ -37,8 +37,8 @@ impl Rights {
     }
 }
 
-/// Returns whether the process may gain privileges. Starting a unit is as powerful as `sudo`, so a process with
-/// `NoNewPrivileges=` must not be allowed to start units either.
+/// Returns whether the process may gain privileges. A process with `NoNewPrivileges=` may not, and so cannot use
+/// `sudo`. It must not be allowed to start units either, because starting a unit is as powerful as `sudo`.
 fn may_gain_privileges(pid: i32) -> bool {
     let status = fs::read(format!("/proc/{pid}/status")).unwrap_or_default();
     status.split(|byte| *byte == b'\n').any(|line| line == b"NoNewPrivs:\t0")

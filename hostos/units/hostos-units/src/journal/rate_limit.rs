@@ -56,8 +56,8 @@ impl RateLimit {
         self.windows.values().filter(|window| window.dropped > 0).map(|window| window.ends).min()
     }
 
-    /// Forgets the intervals that have ended. Returns each unit that had messages dropped during such an interval, with
-    /// the number of dropped messages.
+    /// Forgets the intervals that have ended. For each of them in which messages were dropped, returns the unit's name
+    /// and the number of dropped messages.
     pub(crate) fn expire(&mut self, now: Moment) -> Vec<(String, u64)> {
         let mut losses = Vec::new();
         self.windows.retain(|unit, window| {

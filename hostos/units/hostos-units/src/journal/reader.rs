@@ -247,7 +247,8 @@ impl Chunk {
         end
     }
 
-    /// Returns the offsets in this chunk of the selected units' records, and the file offset after the last record.
+    /// Finds the records of the units that `filter` selects. Returns their offsets within this chunk, and the file
+    /// offset at which the chunk's last record ends.
     fn scan(&self, filter: &Filter) -> (Vec<usize>, u64) {
         let mut wanted_units = BTreeMap::new();
         let mut candidates = Vec::new();

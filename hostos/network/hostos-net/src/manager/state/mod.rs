@@ -108,8 +108,8 @@ pub(super) struct LinkState {
     dhcp: dhcp::client::Client,
     dhcp6: dhcp6::client::Client,
     routers: Routers,
-    /// Whether the lease is still unconfirmed by a server. Until it is confirmed, the link may be connected to a
-    /// different network than the lease's.
+    /// Whether no server has confirmed the lease yet. An unconfirmed lease may be from a network that the link is no
+    /// longer connected to.
     is_lease_doubted: bool,
     /// The address of the stored lease, which an earlier configuration may have left on the link.
     inherited: Option<Ipv4Addr>,
@@ -378,8 +378,8 @@ impl LinkState {
         }
     }
 
-    /// Reports the link's main addresses, if they are among `added`. The first static address is a main address. So is
-    /// the leased address, unless the first static address is IPv4.
+    /// Reports each of the link's main addresses that is in `added`. The first static address always counts as a main
+    /// address. The leased address counts too, unless the first static address is IPv4.
     fn announce(&self, added: &[IpAddr], actions: &mut Vec<Action>) {
         let first = self.file.addresses.first().map(|address| address.prefix);
         if let Some(prefix) = first.filter(|prefix| added.contains(&prefix.address)) {

@@ -88,8 +88,8 @@ impl Routers {
         self.doubt(now);
     }
 
-    /// Solicits routers again if any settings from before the loss of carrier are still unconfirmed. Also sets the
-    /// deadline after which those settings are forgotten.
+    /// Checks for settings that routers advertised before the carrier was lost, but have not confirmed since. If there
+    /// are any, solicits routers again and sets a deadline for forgetting those settings.
     pub(super) fn doubt(&mut self, now: Instant) {
         let Heard { wanted, names, routes } = &self.earlier;
         let is_unconfirmed = *wanted > self.current.wanted || !names.is_empty() || !routes.is_empty();
