@@ -1,5 +1,6 @@
 //! Embeds the source path and commit in a plain cargo build, so that `rmachine image build` can build the matching
-//! image. Neither is embedded in builds that keep this computer's paths out of their programs, such as xtask's.
+//! image. Some builds, such as xtask's, keep this computer's paths out of their programs. Those builds embed neither
+//! the path nor the commit.
 
 use std::env;
 use std::path::{Path, PathBuf};

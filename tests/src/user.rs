@@ -10,8 +10,8 @@ use std::process::{Command, Stdio};
 use anyhow::{Context, Result};
 use test_kit::installed;
 
-/// The uid and gid that the tests switch to from root. Images do not use this id, so a test notices if it is confused
-/// with an id from an image.
+/// The uid and gid of the ordinary user, to which the tests switch from root. No image uses this id, so a test notices
+/// any mix-up between the user's id and an id from an image.
 const ID: u32 = 4321;
 const CURRENT_QEMU: &str = "qemu-10";
 

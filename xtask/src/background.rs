@@ -11,7 +11,7 @@ use crate::cargo;
 
 /// The script that runs a task in a low-priority session. The priority is set for a whole session because Linux first
 /// divides the CPU between sessions, and each QEMU has its own session. Ctrl-C does not reach the new session, so the
-/// task and its compilers end when the script's standard input closes.
+/// script instead kills the task and its compilers when standard input closes.
 const IN_SESSION: &str = r#"[ ! -e /proc/self/autogroup ] || echo 19 >/proc/self/autogroup
 exec 3<&0 </dev/null; { cat <&3; kill 0; } & exec chrt --idle 0 "$@" 3<&-"#;
 

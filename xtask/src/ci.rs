@@ -249,8 +249,8 @@ fn select(args: &Args, suite: &Suite, runner: &mut Runner) -> Result<Vec<Test>> 
     Ok(tests)
 }
 
-/// Writes the manual pages and assembles the image. Also starts building the packages in the background if a test that
-/// has yet to pass needs them. Long tests do not trigger that build.
+/// Writes the manual pages and assembles the image. If a remaining test needs the packages, also starts building them
+/// in the background. Long tests do not trigger that build.
 fn prepare_machines(args: &Args, tests: &[Test], runner: &mut Runner) -> Result<()> {
     let programs = image::programs_dir(Arch::NATIVE, Profile::Release);
     runner.progress.stage("docs", || docs::write(&programs, args.is_whole()))?;

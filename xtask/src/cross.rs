@@ -36,9 +36,9 @@ pub(crate) fn prepare_check(arch: Arch) -> Result<String> {
     Ok(if sysroot.exists() { format!("--sysroot={}", sysroot.display()) } else { String::new() })
 }
 
-/// Provides the standard library for `arch`. If the toolchain lacks it and rustup cannot add it, it is built into
-/// `sysroot` with cargo's `verb`. `sysroot` exists afterwards only if it holds such a build, from this call or an
-/// earlier one.
+/// Provides the standard library for `arch`. It tries the toolchain's own copy, and then rustup. If neither has the
+/// library, it runs `cargo VERB` to build the library into `sysroot`. Afterwards, `sysroot` exists only if this call or
+/// an earlier call has built the library there.
 fn library(arch: Arch, verb: &str, sysroot: &Path) -> Result<()> {
     let version = rustc(&["-V"])?;
     if fs::read_to_string(sysroot.join(VERSION_FILE)).is_ok_and(|built_by| built_by == version) {
@@ -95,7 +95,8 @@ fn compile(arch: Arch, verb: &str, source: &Path, work: &Path) -> Result<PathBuf
     Ok(sysroot)
 }
 
-/// Moves the compiled crates from any depth below `from` into `to`, since their location depends on Cargo's version.
+/// Moves the compiled crates from `from` into `to`. All subdirectories are searched, since the crates' location depends
+/// on Cargo's version.
 fn move_libraries(from: &Path, to: &Path) -> Result<()> {
     for entry in fs::read_dir(from)? {
         let entry = entry?;

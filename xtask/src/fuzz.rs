@@ -7,8 +7,8 @@ use anyhow::{Context, Result, ensure};
 
 use crate::cargo;
 
-/// The wrapper for fuzz targets. They create files, so they get a small private `/tmp`, and no network. The wrapper
-/// also ignores SIGPIPE, which Rust programs do but libFuzzer's `main` does not.
+/// The wrapper for fuzz targets. The targets get no network and, because they create files, a small private `/tmp`. The
+/// wrapper also ignores SIGPIPE. Rust programs normally ignore that signal themselves, but libFuzzer's `main` does not.
 const SANDBOX: &str = r#"trap '' PIPE; mount -t tmpfs -o size=256m tmpfs /tmp && exec "$@""#;
 
 /// Flags of `fuzz`.

@@ -1,9 +1,10 @@
-//! `cargo xtask image`: builds the programs of the image and `rmachine`, and assembles a release where the `rmachine`
-//! of this checkout finds it.
+//! `cargo xtask image`: builds `rmachine` and the image's programs, and assembles a release. The release is placed
+//! where this checkout's `rmachine` looks for it.
 //!
-//! The programs are built with an explicit `--target`, because proc macros would not load under `crt-static` otherwise,
-//! and so that other builds keep their cache. `rmachine` is built by the same call of cargo, so that shared crates are
-//! built once. The compiler flags leave out every path of the builder's computer, so a release needs no separate build.
+//! The programs are built with an explicit `--target`, for two reasons: proc macros would otherwise not load under
+//! `crt-static`, and other builds keep their cache this way. `rmachine` is built by the same call of cargo, so that
+//! shared crates are built once. The compiler flags keep this computer's paths out of the programs, so a release needs
+//! no separate build.
 
 use std::path::PathBuf;
 

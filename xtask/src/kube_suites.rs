@@ -13,8 +13,8 @@ use crate::{cargo, current_docker, fetch, private_apt, setup};
 const SEAWEEDFS: &str = "4.18";
 const TRAEFIK: &str = "3.7.1";
 
-/// Compiles Kubernetes' end-to-end tests from Debian's source package, unless this version of the script has already
-/// done so.
+/// Compiles Kubernetes' end-to-end tests from Debian's source package, unless the current version of the script
+/// `build-e2e` has already done so.
 pub(crate) fn build_e2e() -> Result<()> {
     let script = cargo::root().join("tests/kube-tests/suites/build-e2e");
     let checksum = cargo::output(Command::new("sha256sum").arg(&script))?;
@@ -57,8 +57,8 @@ pub(crate) fn install_current_etcd() -> Result<()> {
     Ok(())
 }
 
-/// Unpacks Debian 13's PostgreSQL with its libraries, and provides `initdb-17`. Installing the package would start a
-/// server on this computer.
+/// Unpacks Debian 13's PostgreSQL with its libraries, and provides `initdb-17`. The package is not installed, because
+/// that would start a server on this computer.
 pub(crate) fn install_postgresql() -> Result<()> {
     let initdb = Path::new("debian13-postgresql/usr/lib/postgresql/17/bin/initdb");
     let dir = setup::references_dir().join("debian13-postgresql");

@@ -79,7 +79,8 @@ pub(crate) fn run(args: &Args) -> Result<()> {
     cargo::run(upload.env_remove(KEY_TEXT))
 }
 
-/// Writes the signing key into `dir` for the build. It must match the public key that programs from this source trust.
+/// Writes the signing key into `dir` for the build. The key must match `key.pub` in the source tree, because the built
+/// programs trust that public key.
 fn signing_key(dir: &Path) -> Result<PathBuf> {
     let text = match std::env::var(KEY_TEXT) {
         Ok(text) if !text.is_empty() => text,

@@ -13,7 +13,7 @@ use hostos_api::Arch;
 
 use crate::{cargo, fetch, private_apt, setup};
 
-/// A QEMU release for the tests. It is the release that the last of the Debian `suites` provides.
+/// A QEMU release for the tests. It comes from the last Debian suite in `suites`.
 pub(crate) struct Qemu {
     name: &'static str,
     suites: &'static [&'static str],
@@ -26,8 +26,8 @@ pub(crate) const NEWEST: Qemu = Qemu { name: "qemu-11", suites: &["trixie", "tri
 
 const PROGRAM: &str = "bin/qemu-system-x86_64";
 
-/// The script that keeps only the files that QEMU needs to run an x86 machine, out of the packages unpacked in `root`.
-/// Tests copy the result to make it accessible to ordinary users.
+/// The script that trims the packages unpacked in `root`. It keeps only the files that QEMU needs to run an x86
+/// machine. Tests copy the result to make it accessible to ordinary users.
 const SELECT: &str = r#"
     mkdir -p bin lib share
     libraries=root/usr/lib/x86_64-linux-gnu:root/lib/x86_64-linux-gnu

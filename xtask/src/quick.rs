@@ -1,7 +1,7 @@
 //! Implements `cargo xtask test --quick`, which gives a first result without needing root or downloading anything but
 //! crates.
 //!
-//! It does not test the crates that depend on a changed one; `--fast` does.
+//! A change to a crate does not make `--quick` test that crate's dependants. Use `--fast` to test them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;

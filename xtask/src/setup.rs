@@ -46,7 +46,8 @@ pub(crate) fn run(args: &Args) -> Result<()> {
     if args.references { references() } else { Ok(()) }
 }
 
-/// Fetches the reference programs, after [`run`]. It installs nothing on this system, so a build may run beside it.
+/// Fetches the reference programs. Call it after [`run`]. It installs nothing on this system, so a build may run at the
+/// same time.
 pub(crate) fn references() -> Result<()> {
     unpack(&Packages::read()?.unpack)?;
     crate::current_docker::install_clients()?;

@@ -1,9 +1,9 @@
 //! `cargo xtask startup-order`: records which functions of hostbox run while a cluster member boots, so that
 //! `images/hostbox/real-ld` can link them next to each other.
 //!
-//! If these functions are scattered, a machine decompresses and caches several times their size. The list omits the
-//! hashes in the functions' names, so it survives most changes. The linker silently ignores an outdated name, so CI
-//! counts the outdated names.
+//! If these functions are scattered, a machine has to decompress and cache several times as much code as it runs. The
+//! list omits the hashes in the functions' names, so it survives most changes. The linker silently ignores an outdated
+//! name, so CI counts the outdated names.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;

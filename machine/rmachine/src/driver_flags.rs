@@ -132,8 +132,8 @@ fn is_of_a_driver(flag: &Arg) -> bool {
 }
 
 /// Removes driver flags with empty values from the command line. docker-machine's drivers treat such flags as unset,
-/// and users' templates write them for every unused flag. A flag that has a default is kept, because its empty value
-/// disables the default.
+/// and users' templates pass an empty value for every unused flag. A flag that has a default is kept, because its empty
+/// value disables the default.
 fn drop_empty_values(command: Command, line: &mut Vec<OsString>) -> Command {
     command.mut_args(|flag| {
         if !is_of_a_driver(&flag) {

@@ -49,8 +49,8 @@ pub(crate) fn choose_metal(
     }
 }
 
-/// Returns the image of a cluster file's `release`: [`CURRENT`], a directory, an id, or a version, which is fetched if
-/// need be.
+/// Returns the image that a cluster file's `release` names. The value is [`CURRENT`], a directory, an id or a version.
+/// A version's image is downloaded if necessary.
 pub(crate) fn of_release(
     context: &Context,
     release: &str,
@@ -167,7 +167,8 @@ pub(crate) fn only_copies_for_new_machines(images: &[Image]) -> Vec<String> {
     copies.flatten().map(|image| image.id.clone()).collect()
 }
 
-/// Returns whether [`choose`] has a default image for `arch` that is of this program's version and needs no download.
+/// Returns whether [`choose`] has a default image for `arch` that needs no download. Unless `RMACHINE_IMAGE` selects
+/// the image, it must have this program's version.
 pub(crate) fn is_at_hand(context: &Context, arch: Arch) -> bool {
     let images = Image::list(&context.store).unwrap_or_default();
     match from_environment() {
@@ -206,8 +207,9 @@ fn by_prefix<'a>(images: &'a [Image], prefix: &str, arch: Arch) -> Option<&'a Im
     images.iter().rfind(|image| image.id.starts_with(prefix) && image.manifest.check_arch(arch).is_ok())
 }
 
-/// Returns the last of `images` that has this architecture, and `version` if given. Images for virtual machines are
-/// preferred, so that adding a `metal` image for a real computer does not change what virtual machines boot.
+/// Returns the last of `images` that has this architecture. If `version` is given, the image must have that version
+/// too. Images for virtual machines are preferred, so that adding a `metal` image for a real computer does not change
+/// what virtual machines boot.
 fn newest_usable<'a>(images: &'a [Image], version: Option<&str>, arch: Arch) -> Option<&'a Image> {
     let usable = images.iter().filter(|image| image.manifest.check_arch(arch).is_ok());
     let fitting = usable.filter(|image| version.is_none_or(|version| has_version(image, version)));
@@ -225,8 +227,8 @@ fn peek(dir: &Path) -> Option<Manifest> {
     serde_json::from_str(&text_input::read(dir.join(MANIFEST_FILE)).ok()?).ok()
 }
 
-/// Returns the directory of the release for `arch` that is next to a release for another architecture, such as
-/// `vm-arm64` next to `vm`.
+/// Looks next to `dir` for a release for `arch`, if `dir` holds a release for another architecture. For example, it
+/// finds `vm-arm64` next to `vm`.
 fn sibling(dir: &Path, arch: Arch) -> Option<PathBuf> {
     let other = peek(dir).filter(|manifest| manifest.check_arch(arch).is_err())?;
     Some(dir.with_file_name(arch.release_directory(other.flavor))).filter(|dir| peek(dir).is_some())

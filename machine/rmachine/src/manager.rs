@@ -89,9 +89,9 @@ impl Manager {
         })
     }
 
-    /// Runs a command of the machines' built-in `docker` client in this process, where it can read the user's files and
-    /// variables. That client has neither TLS nor timeouts, so it connects to a private socket that relays to the
-    /// engine. Closing the socket also ends the command.
+    /// Runs a `docker` command with our own client, the same client that machines have built in. The client runs in
+    /// this process, so that it can read the user's files and variables. It has neither TLS nor timeouts, so it
+    /// connects to a private socket that relays to the engine. Closing the socket also ends the command.
     pub(crate) fn docker(&self, context: &Context, words: &[&str], limit: Duration) -> Result<(), Failure> {
         let failed = |error: io::Error| self.failure(&error);
         let dir =

@@ -24,7 +24,8 @@ const PING_TIMEOUT: Duration = Duration::from_secs(30);
 const STATE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Returns the URL of the swarm endpoint that a machine serves. For a cluster member, that is the cluster's Docker
-/// endpoint. For the master of a swarm that rmachine does not manage, it is the port from the machine's swarm options.
+/// endpoint. For the master of a swarm that rmachine does not manage, the URL has the engine's host and the port from
+/// the machine's swarm options.
 pub(crate) fn url(context: &Context, machine: &Machine) -> Option<String> {
     if cluster_of(context, machine).is_some() {
         return Some(format!("tcp://{}", cluster::endpoint(machine, FLEET_PORT)?));

@@ -57,7 +57,7 @@ pub fn smallest_flavor(facts: &Facts) -> Flavor {
     if facts.has("virtual") && !has_secure_boot(facts) { Flavor::Vm } else { Flavor::Metal }
 }
 
-/// The drivers that the server uses for this disk and network, and that a release does not have.
+/// Returns the kernel drivers that the server's disk and network need, but that are missing from a release's `drivers`.
 #[must_use]
 pub fn missing_drivers(drivers: &Drivers, disk: &Disk, network: &Network) -> Vec<String> {
     let mut missing = disk.missing_drivers(drivers);

@@ -131,7 +131,8 @@ impl Old<'_> {
         network.files.insert(format!("{PREFIX}{name}.network"), file);
     }
 
-    /// Returns the link's effective MTU. dhcpcd sets a lease's MTU on the routes instead of the link.
+    /// Returns the link's effective MTU. The link's routes are checked too, because dhcpcd sets a lease's MTU on the
+    /// routes instead of the link.
     fn mtu(&self, link: &Value) -> Value {
         let leased = self.routes[0]
             .iter()
@@ -157,7 +158,7 @@ impl Old<'_> {
     }
 
     /// Returns the settings that keep the old system's DHCP client id. networkd would otherwise identify itself by a
-    /// new DUID, and the server might then grant a different address.
+    /// new DUID, and the DHCP server might then grant a different address.
     fn client_id(&self, link: &Value) -> Option<String> {
         let index = link["ifindex"].to_string();
         let [_, hex] = self.facts.rows("client-id").find(|[own, _]| *own == index)?;

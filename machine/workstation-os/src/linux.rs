@@ -52,8 +52,8 @@ pub fn is_in_control_group(name: &str) -> bool {
     groups.lines().any(|line| line.rsplit('/').next() == Some(name))
 }
 
-/// Lists the deleted files that are held open by processes whose [`command_line`] contains `marker`, which must not be
-/// empty. Other users' processes are skipped.
+/// Lists the deleted files that processes still hold open. A process is examined only if its [`command_line`] contains
+/// `marker`, which must not be empty. Other users' processes are skipped.
 pub fn deleted_open_files(marker: &[u8]) -> Vec<(i32, PathBuf)> {
     let entries = |dir: &str| fs::read_dir(dir).into_iter().flatten().flatten();
     let is_marked =
@@ -91,8 +91,9 @@ pub fn peer_pid(socket: BorrowedFd<'_>) -> io::Result<Option<i32>> {
     Ok((pid != 0).then_some(pid))
 }
 
-/// Sets the backlog of those `descriptors` of another process that are listening sockets. This needs the right to trace
-/// that process. Under Yama's `ptrace_scope=1`, only the process's ancestors have that right.
+/// Sets the backlog of another process's listening sockets. Any of `descriptors` that is not a listening socket is
+/// skipped. This needs the right to trace that process. Under Yama's `ptrace_scope=1`, only the process's ancestors
+/// have that right.
 pub fn set_backlogs(pid: i32, descriptors: &[RawFd], backlog: i32) -> io::Result<()> {
     let process = pidfd_open(pid_of(pid)?, PidfdFlags::empty())?;
     for &descriptor in descriptors {
@@ -241,8 +242,8 @@ pub fn total_memory() -> Option<u64> {
     Some(total.trim().strip_suffix("kB")?.trim().parse::<u64>().ok()? >> 10)
 }
 
-/// Returns the number of threads that are running or waiting for a CPU at this moment, including the caller, and the
-/// number of CPUs that they share.
+/// Returns two numbers: how many threads are runnable at this moment, and how many CPUs they share. A thread is
+/// runnable if it is running or waiting for a CPU, so the caller counts too.
 pub fn runnable_threads_and_cpus() -> Option<(usize, usize)> {
     let figures = fs::read_to_string("/proc/stat").ok()?;
     let threads = figures.lines().find_map(|line| line.strip_prefix("procs_running "))?.parse().ok()?;

@@ -18,8 +18,8 @@ const LOOKUP: u8 = 1;
 /// RENAME2, LSEEK and COPY_FILE_RANGE.
 const NUMBERED: [u8; 10] = [12, 13, 15, 16, 18, 20, 43, 45, 46, 47];
 
-/// Splits the input into requests. Each has one byte each for the opcode, the node and the body's length, followed by
-/// the body. The spare bits of the first two bytes select variations of the request.
+/// Splits the input into requests. A request starts with three bytes: the opcode, the node and the body's length. The
+/// body follows. The spare bits of the first two bytes select variations of the request.
 fn requests(mut input: &[u8]) -> impl Iterator<Item = (u8, u8, &[u8])> {
     std::iter::from_fn(move || {
         let [opcode, node, length, rest @ ..] = input else { return None };
@@ -56,8 +56,8 @@ fn over_serial(source: &Path, input: &[u8]) -> io::Result<()> {
     })
 }
 
-/// Sends the requests as virtiofs would. In the input, node 1 is the share, and node 0 is the root or the file of
-/// changes.
+/// Sends the requests as virtiofs would. In the input, node 1 is the share, and node 0 is either the root or the file
+/// from which the machine reads changes.
 fn over_virtiofs(source: &Path, input: &[u8]) -> io::Result<()> {
     let server = Server::new(|| ())?;
     server.add(1, source, false, &[])?;

@@ -43,8 +43,8 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    /// Installs Kubernetes on the first manager, which makes the other nodes join. It does not wait for them; the test
-    /// step `nodes` does that. Fails the test if a program is missing.
+    /// Starts the nodes, and installs Kubernetes on the first manager. The other nodes then join by themselves. This
+    /// function does not wait for them; the test step `nodes` does that. Fails the test if a program is missing.
     #[must_use]
     pub fn start(managers: usize, workers: usize, settings: Settings) -> Option<Self> {
         let cluster = Self::provision(managers, workers)?;
@@ -160,8 +160,8 @@ impl Cluster {
         node.power_off();
     }
 
-    /// Replaces our daemons with etcd, containerd, CNI plugins and kube-proxy, in a cluster of one manager that has
-    /// passed the step `nodes`. Fails the test if one of those programs is missing.
+    /// Replaces our daemons with etcd, containerd, CNI plugins and kube-proxy. Fails the test if one of those programs
+    /// is missing. The cluster must have a single manager, and must have passed the step `nodes`.
     #[must_use]
     pub fn become_reference(&self) -> bool {
         if !["etcd", "containerd", "runc", "kube-proxy", "nft", "cc"].into_iter().all(test_kit::has) {

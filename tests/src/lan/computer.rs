@@ -1,6 +1,7 @@
 //! A computer on the [`Lan`](super::Lan): a QEMU process with a cable, disks, a power switch and a console.
 //!
-//! Its devices are virtio's, which cost the least to emulate and which both flavors of the image have drivers for.
+//! The computer uses virtio devices. They cost the least to emulate, and both flavors of the image have drivers for
+//! them.
 
 use std::fs::{self, File};
 use std::io::{BufRead as _, BufReader, Write as _};
@@ -144,7 +145,7 @@ impl Computer {
         self.monitor(if connected { "set_link lan on" } else { "set_link lan off" })
     }
 
-    /// Runs a command of QEMU's monitor that prints nothing, such as `stop`.
+    /// Runs a command, such as `stop`, in QEMU's monitor. Any output from the command counts as a failure.
     ///
     /// # Errors
     /// The computer is off, or the command fails.

@@ -1,5 +1,5 @@
-//! Measures how long requests to a published port fail after a machine that runs one of the service's tasks is killed.
-//! Prints JSON.
+//! Kills a machine that runs one of a service's tasks, and measures for how long requests to the service's published
+//! port fail. Prints JSON.
 //!
 //! `cargo xtask bench --only mesh` runs it. A request counts as failed unless it is answered within 200 ms, even if the
 //! client would eventually succeed by repeating its SYN.

@@ -1,9 +1,9 @@
 //! Measures a real manager's start and memory use, and how it handles 5,000 tasks in an overlay on 50 simulated
 //! machines.
 //!
-//! `SWARM_TESTS_PROGRAMS=target/release cargo run -p swarm-tests --example scale [TASKS]`, as root. Each machine has
-//! its own TLS connection, lease and watch, and reports a task as running when it gets it. The manager has a container in
-//! the overlay, so its engine keeps the tunnel, balancer and names of all tasks.
+//! Run `SWARM_TESTS_PROGRAMS=target/release cargo run -p swarm-tests --example scale [TASKS]` as root. Each machine has
+//! its own TLS connection, lease and watch. As soon as a machine receives a task, it reports the task as running. The
+//! manager has a container in the overlay, so its engine maintains the tunnel, balancer and names for all tasks.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};

@@ -1,8 +1,9 @@
-//! Measures TCP throughput through a virtual IP, the routing mesh and VXLAN, and compares each with a path that
-//! bypasses it.
+//! Measures TCP throughput through a virtual IP, the routing mesh and VXLAN. Each of these mechanisms is compared with
+//! a path that bypasses it.
 //!
-//! `cargo run -p swarm-tests --example throughput [ROUNDS]`, as root, after building the daemons. The sockets are this
-//! program's, opened inside the containers' namespaces; the kernel does all the work, so the build profile is irrelevant.
+//! Build the daemons, and then run `cargo run -p swarm-tests --example throughput [ROUNDS]` as root. This program opens
+//! the sockets itself, inside the containers' namespaces. The kernel does all the work, so the build profile is
+//! irrelevant.
 
 use std::fs::File;
 use std::io::{self, Read, Write};

@@ -87,7 +87,8 @@ fn missing() -> Option<String> {
     tool.map(|name| format!("no {name} in PATH")).or(daemon.map(|name| format!("{name} is not built")))
 }
 
-/// A program of this workspace: in `SWARM_TESTS_PROGRAMS`, else in the target directory.
+/// Returns the path of a program of this workspace. The program is in the directory `SWARM_TESTS_PROGRAMS` if that
+/// variable is set, and otherwise in the target directory.
 ///
 /// # Panics
 /// The test's own path is unknown.

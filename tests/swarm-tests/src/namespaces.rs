@@ -1,4 +1,4 @@
-//! A set of namespaces whose processes are killed when it is dropped, or when the test exits.
+//! A set of namespaces for a test. The processes in them are killed when the set is dropped, or when the test exits.
 
 use std::io::{BufRead as _, BufReader};
 use std::process::{Child, Command, Stdio};

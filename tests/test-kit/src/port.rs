@@ -12,7 +12,7 @@ use std::os::unix::net::{SocketAddr, UnixDatagram};
 
 const PORTS: Range<u16> = 12_000..20_000;
 
-/// A TCP and UDP port of the loopback that is free, and that no other test is given.
+/// Returns a loopback port that is free for both TCP and UDP. No other test is given the same port.
 ///
 /// # Panics
 /// No port is free.
@@ -27,7 +27,8 @@ pub fn free_port() -> u16 {
         .expect("one of many ports is free")
 }
 
-/// Reserves a port by binding an abstract socket, which is unique in a network namespace and ends with its process.
+/// Reserves a port by binding an abstract unix socket that is named after the port. Only one socket in a network
+/// namespace can have that name, and the name is released when the process exits.
 fn reserve(port: u16) -> bool {
     let name = SocketAddr::from_abstract_name(format!("test-kit/port/{port}")).expect("the name is short");
     let Ok(reservation) = UnixDatagram::bind_addr(&name) else { return false };

@@ -13,8 +13,8 @@ pub fn built(program: &str) -> PathBuf {
     profile_dir(&test).expect("the test runs from cargo's target directory").join(program)
 }
 
-/// Returns the directory of a test's build profile, such as `target/debug`. It is recognised by its `build`
-/// subdirectory, because how deep the test program lies below it depends on Cargo's version.
+/// Returns the directory of a test's build profile, such as `target/debug`. The depth of the test program below that
+/// directory depends on Cargo's version, so this function looks for the nearest ancestor with a `build` subdirectory.
 fn profile_dir(test: &Path) -> Option<&Path> {
     test.ancestors().find(|dir| dir.join("build").is_dir())
 }

@@ -89,7 +89,8 @@ fn self_signed(here: &Workstation, certificate: &Path, key: &Path) -> Result<()>
     ran(openssl.arg("-out").arg(certificate).arg("-keyout").arg(key))?.stdout_if_ok("openssl").map(drop)
 }
 
-/// Starts a proxy that connects the user `ada:secret` to the registry at this port. Returns the proxy's port.
+/// Starts a proxy that requires the credentials `ada:secret`, and tunnels connections to the registry on port
+/// `registry`. Returns the proxy's port.
 fn proxy_to(registry: u16) -> Result<u16> {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
     let port = listener.local_addr()?.port();

@@ -22,8 +22,8 @@ fn run(program: &str, words: &[&str]) -> Result<String> {
     ran(Command::new(program).args(words))?.stdout_if_ok(&format!("{program} {}", words.join(" ")))
 }
 
-/// A clean Debian in a directory, with the release below /srv. Its processes live in namespaces of their own,
-/// except for the network.
+/// A clean Debian system in a directory, with our release below `/srv`. The system's processes share the host's
+/// network, but otherwise run in their own namespaces.
 struct Debian {
     dir: tempfile::TempDir,
 }
@@ -128,8 +128,8 @@ fn a_program_alone_gets_its_image_from_a_release_host() -> Result<()> {
     Ok(())
 }
 
-/// Imitates GitHub with two servers. One redirects each file of a release, and the other serves the files under
-/// different names.
+/// Imitates GitHub with two servers. The first redirects requests for a release's files to the second, which serves the
+/// files under different names.
 fn release_host(assets: &Path) -> Result<[Web; 2]> {
     let mut objects = BTreeMap::new();
     let mut locations = BTreeMap::new();

@@ -1,4 +1,5 @@
-//! A config's kernel arguments cause at most one restart, and a clear error if the restart does not apply them.
+//! Tests that a config's kernel arguments cause at most one restart. If the restart does not apply the arguments, the
+//! machine must report a clear error.
 
 use std::time::Duration;
 

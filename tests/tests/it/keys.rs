@@ -154,8 +154,8 @@ impl<'a> Manager<'a> {
     }
 }
 
-/// Returns the port in a line of /proc/net/tcp, if the socket listens on an address other than loopback and 10.0.2.15.
-/// The latter is on QEMU's user network, where the engine relays DNS queries.
+/// Returns the listening port in a line of `/proc/net/tcp`. Sockets on loopback or on 10.0.2.15 are ignored. 10.0.2.15
+/// is the machine's address on QEMU's user network, where the engine relays DNS queries.
 fn public_port(line: &str) -> Option<u16> {
     let fields: Vec<&str> = line.split_whitespace().collect();
     let (address, port) = fields.get(1)?.split_once(':')?;

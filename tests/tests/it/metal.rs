@@ -3,8 +3,8 @@
 use anyhow::{Result, ensure};
 use system_tests::{Plain, Release};
 
-/// The disk controllers, each as its kernel driver and the QEMU devices for a disk behind it. Each drive is named after
-/// its driver.
+/// The disk controllers. Each entry has the controller's kernel driver, and the QEMU devices that attach a disk through
+/// that controller. Each drive is named after its driver.
 const CONTROLLERS: [(&str, &str); 6] = [
     ("nvme", "nvme,serial=1"),
     ("ahci", "ich9-ahci,id=sata ide-hd,bus=sata.0"),
@@ -23,8 +23,8 @@ const CARDS: [(&str, &str); 5] = [
     ("vmxnet3", "vmxnet3"),
 ];
 
-/// The script that prints each disk's chain of drivers with the disk's first line, and each card's driver with its
-/// addresses.
+/// The script that lists the hardware. For each disk, it prints the chain of drivers and the first line of the disk's
+/// content. For each network card, it prints the driver and the addresses.
 const SURVEY: &str = r#"
     for disk in /sys/block/sd* /sys/block/nvme*; do
         path=$(readlink -f $disk)

@@ -1,4 +1,5 @@
-//! `pxe serve --listen`, run by an ordinary user: computers on a real network join a cluster whose manager is on it too.
+//! Tests `pxe serve --listen`, run by an ordinary user. Computers on a real network join a cluster whose manager is on
+//! the same network.
 
 use std::fs;
 use std::time::Duration;
@@ -63,8 +64,8 @@ fn without_a_router_a_diskless_worker_joins_under_secure_boot() -> Result<()> {
     Ok(())
 }
 
-/// Creates a cluster of one computer, and checks that `pxe serve` refuses the cluster until that computer is its
-/// manager.
+/// Creates a cluster with one computer as its manager. Before adding that computer, checks that `pxe serve` refuses a
+/// cluster without a manager.
 fn cluster(lan: &Lan) -> Result<(Computer, Workstation)> {
     let here = Workstation::unprivileged()?;
     lan.allow_sudo(&here)?;

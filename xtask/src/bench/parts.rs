@@ -110,7 +110,8 @@ fn install() -> Result<Value> {
     serde_json::from_str(&printed).context("install-bench printed no JSON")
 }
 
-/// Times the demo of the last commit from a clean build, with Debian's packages installed and the crates downloaded.
+/// Times the demo in a fresh clone of the last commit, including the build. Debian's packages are already installed,
+/// and the crates are already downloaded.
 fn demo() -> Result<Value> {
     let clone = cargo::target_dir().join("clone");
     let _ = fs::remove_dir_all(&clone);

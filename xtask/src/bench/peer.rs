@@ -83,8 +83,8 @@ fn measure(steps: &[fn(&mut Bench) -> Result<()>]) -> Result<Value> {
     })
 }
 
-/// Calls `work` with the path of an empty directory. The programs are built first, unless `RMACHINE_IMAGE` is set, in
-/// which case they are measured as they were last built.
+/// Calls `work` with the path of an empty directory. The programs are normally built first. If `RMACHINE_IMAGE` is set,
+/// their last build is measured instead.
 fn in_scratch(work: impl FnOnce(&Path) -> Result<Value>) -> Result<Value> {
     if std::env::var_os("RMACHINE_IMAGE").is_none() {
         setup::run(&setup::Args { references: true })?;

@@ -24,7 +24,8 @@ const BURST: usize = 500;
 /// repeats a dropped SYN only after a second.
 const NOT_DROPPED: Duration = Duration::from_millis(950);
 const LIMIT: Duration = Duration::from_secs(120);
-/// The machine's ports: a sender, a receiver, and kvd, whose backlog is long enough for a burst.
+/// The ports of three servers on the machine: a sender, a receiver and kvd. kvd is used because its backlog is long
+/// enough for a burst of connections.
 const PORTS: [u16; 3] = [7001, 7002, 7003];
 
 /// Prints the figures. With `--no-build` the last image is measured.

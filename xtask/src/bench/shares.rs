@@ -123,8 +123,8 @@ fn measure(release: &Path) -> Result<Value> {
     Ok(figures)
 }
 
-/// Creates each server's test files: one large file, and 40 directories with 2,000 files of 1 kB. `FILES` overrides
-/// that number.
+/// Creates each server's test files: one large file, and 2,000 files of 1 kB spread over 40 directories. The variable
+/// `FILES` overrides the number of small files.
 fn create_files(files: &Path) -> Result<()> {
     let count: usize = std::env::var("FILES").map_or(Ok(2000), |count| count.parse())?;
     ensure!(count >= 40, "FILES must be at least 40");

@@ -1,4 +1,5 @@
-//! The demo's stack, and a client that keeps requesting its published port while another machine is killed.
+//! The demo's stack, and a client that keeps sending requests to the stack's published port. The client uses one
+//! machine while the demo kills another.
 
 use std::io::{Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};

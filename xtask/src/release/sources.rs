@@ -34,8 +34,8 @@ pub(crate) struct Sources {
 impl Sources {
     pub(super) const NONE: Self = Self { no_sources: true, require_sources: false };
 
-    /// Adds the source packages that are named in the notices of `images` to `dir`, skipping packages that `dir`
-    /// already has.
+    /// Downloads source packages into `dir`, unless they are already there. The licence notices in `images` name the
+    /// packages.
     pub(crate) fn add_packages(&self, images: &[Notices], cache: &Path, dir: &Path) -> Result<()> {
         if self.no_sources {
             return Ok(());

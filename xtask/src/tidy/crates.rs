@@ -69,8 +69,8 @@ const EFFECTS: &[&str] = &[
     "thread::sleep",
     "env::var",
 ];
-/// The files that are exempt from purity. The drivers' conformance suite is called only by tests, and is public API at
-/// this path.
+/// The files in pure crates that are exempt from the purity check. The drivers' conformance suite is exempt because
+/// only tests call it, and its path is part of the public API.
 const NOT_PURE: &[&str] = &["machine/machine-core/src/contract.rs"];
 
 pub(super) fn check(ours: &[Package], files: &Files) -> Vec<String> {

@@ -83,7 +83,8 @@ fn code_only(text: &str) -> String {
     code
 }
 
-/// Returns the length of the comment that starts `text`, or `None` for a division. Block comments may be nested.
+/// Returns the length of the comment at the start of `text`, or `None` if the leading `/` is a division operator. Block
+/// comments may be nested.
 fn comment_length(text: &str) -> Option<usize> {
     if text.starts_with("//") {
         return Some(text.find('\n').unwrap_or(text.len()));
@@ -103,7 +104,8 @@ fn comment_length(text: &str) -> Option<usize> {
     Some(text.len() - rest.len())
 }
 
-/// Returns the length of the string whose opening quote starts `text`. The code `before` the quote shows whether it is raw.
+/// Returns the length of the string literal at the start of `text`. `before` is the code before the opening quote, and
+/// shows whether the string is raw.
 fn string_length(before: &str, text: &str) -> Option<usize> {
     let prefix = before.trim_end_matches('#');
     if prefix.ends_with('r') {

@@ -17,8 +17,8 @@ const ONE_OF_EACH: &[(&str, &str)] = &[
     ("/ 2 + 1", "fleetd/cluster/cluster-core/"),
 ];
 
-/// The markers of code that an x86 build does not check for arm64. `cfg!` is not listed, since it compiles for both
-/// architectures.
+/// The strings that mark architecture-specific code. An x86 build cannot show whether such code compiles for arm64.
+/// `cfg!` is not listed, since the code that it guards is compiled for both architectures.
 const ARCH_SPECIFIC: &[&str] =
     &["cfg(target_arch", "cfg(not(target_arch", "cfg(all(target_arch", "cfg(any(target_arch", "libc::SYS_"];
 /// The files that have architecture-specific code but are exempt from the arm64 type check, because their crates are

@@ -2,7 +2,7 @@
 //! has enabled it.
 //!
 //! The machine itself listens on that socket, so the socket exists before containers start and outlives our ssh
-//! session. The machine relays its connections to a second socket, which the companion forwards to the agent.
+//! session. The machine relays each connection to a second socket, which the companion forwards to the agent.
 
 use std::ffi::OsString;
 use std::io::ErrorKind;
@@ -110,8 +110,8 @@ pub fn set(context: &Context, machine: &Machine, is_wanted: bool) -> Result<(), 
     Ok(())
 }
 
-/// Returns the command that starts the agent socket on the machine. The command first removes any directory at the
-/// socket's path, which an earlier `docker run -v` creates if the socket is missing.
+/// Returns the command that starts the agent socket on the machine. If `docker run -v` ran while the socket was
+/// missing, it has left a directory at the socket's path. The command removes that directory first.
 fn start_command() -> String {
     format!(
         "if [ -d {SOCKET} ]; then rmdir {SOCKET} $(dirname {SOCKET}); fi; \

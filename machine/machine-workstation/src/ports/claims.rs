@@ -26,9 +26,9 @@ pub(super) struct Claim {
     pub(super) conflicts: Vec<Conflict>,
 }
 
-/// Answers the engine's claims, which ask whether starting containers may publish their ports. `others` holds the
-/// directories of the other machines. This must run concurrently with the companion's main loop, because two companions
-/// may query each other at the same time.
+/// Answers the engine's claims. A claim asks whether a container that is about to start may publish its ports. `others`
+/// holds the directories of the other machines. This function must run concurrently with the companion's main loop,
+/// because two companions may query each other at the same time.
 pub(super) async fn answer(engine: Engine, claims: Vec<Claim>, taken: Vec<u16>, others: Vec<PathBuf>) {
     let is_contested = claims.iter().any(|claim| !claim.conflicts.is_empty());
     let forwards = if is_contested { forwards_of(others).await } else { Vec::new() };
@@ -57,9 +57,9 @@ async fn forwards_of(machines: Vec<PathBuf>) -> Vec<Forward> {
     queries.join_all().await.into_iter().flatten().map(|port| port.forward).collect()
 }
 
-/// Returns whether a conflicting port may get another number on the workstation. It may if the user chose its number
-/// (it is in `fixed`) and the conflict is with one of `forwards`. For a port that is not fixed, a conflict makes the
-/// engine choose another number instead.
+/// Returns whether a conflicting port may get another number on the workstation. Two conditions must hold: the user
+/// chose the port's number, so the port is in `fixed`, and the port conflicts with one of `forwards`. If a port is not
+/// fixed, the engine resolves the conflict by choosing another number.
 fn may_move((port, address): &Conflict, fixed: &Bindings, forwards: &[Forward]) -> bool {
     let occupies = |forward: &Forward| {
         let is_on_all = forward.host_address.is_unspecified() || address.ip().is_unspecified();

@@ -1,6 +1,6 @@
-//! The companion process of a running machine. It keeps the open ports of this workstation in sync with the ports that
-//! the machine's containers publish and those from `rmachine port add`. It follows the engine's events, and relays
-//! connections itself only where QEMU cannot serve them.
+//! The companion process of a running machine. It opens and closes ports on this workstation to match two sets of
+//! ports: the ports that the machine's containers publish, and the ports added with `rmachine port add`. It follows the
+//! engine's events, and relays connections itself only where QEMU cannot serve them.
 //!
 //! The companion exits with the machine's QEMU. If the companion exits first, the ports that QEMU itself listens on
 //! stay open, and the next companion takes them over.
@@ -245,8 +245,8 @@ impl State {
         self.answers.spawn(claims::answer(engine.clone(), claims, taken, others));
     }
 
-    /// Queries the engine for the published ports. An engine that does not answer is assumed to keep its containers
-    /// running.
+    /// Queries the engine for the published ports. If the engine does not answer, its containers are assumed to be
+    /// still running.
     async fn refresh(&mut self) {
         let Some(engine) = &self.engine else { return };
         match engine.published().await {

@@ -22,8 +22,8 @@ const LIMIT: Duration = Duration::from_secs(10);
 /// The initial pause between attempts to reconnect to an engine.
 const FIRST_PAUSE: Duration = Duration::from_millis(200);
 const MAX_PAUSE: Duration = Duration::from_secs(5);
-/// The engine events to follow. They include network events, because a starting container gets its network before its
-/// program runs, which leaves time to open its ports.
+/// The engine events to follow. Network events are included because they come early: a container gets its network
+/// before its program runs, which leaves time to open the container's ports.
 const EVENTS: &[(&str, &[&str])] = &[
     ("type", &["container", "network"]),
     ("event", &["start", "die", "rename", "connect", "disconnect", "update"]),
@@ -32,7 +32,8 @@ const EVENTS: &[(&str, &[&str])] = &[
 const MAX_EVENT: usize = 1 << 20;
 /// The maximum size of a status message. A container may claim every port.
 const MAX_STATUS: usize = 16 << 20;
-/// The number of connections that are kept open, because an emulated machine is slow to accept new ones.
+/// The number of connections to the engine that are kept open. They are reused because an emulated machine is slow to
+/// accept new connections.
 const KEPT_CONNECTIONS: usize = 4;
 
 /// Something that may have changed which ports are published.
@@ -44,7 +45,8 @@ pub(super) enum Change {
     Starting(String),
     /// A container started, ended or was renamed.
     Other(String),
-    /// Starting containers are waiting for an answer, or the ports that host-network containers listen on have changed.
+    /// Either containers are waiting for an answer before they start, or the listening ports of host-network containers
+    /// have changed.
     Status(Status),
 }
 

@@ -14,8 +14,8 @@ use machine_driver::PortTable;
 
 use super::listener::{Backend, Listener};
 
-/// The address on which QEMU listens for connections that the companion relays to it. Users' forwards never use this
-/// address, so a new companion can recognise the forwards of its predecessor by it.
+/// The address on which QEMU listens for connections that the companion relays. Users' forwards never use this address,
+/// so a new companion knows that any forward on this address comes from its predecessor.
 pub(super) const BACKEND: IpAddr = IpAddr::V4(Ipv4Addr::new(127, 82, 77, 1));
 /// The number of attempts to make QEMU listen on a free port. An attempt fails if another program takes the port first.
 const ATTEMPTS: usize = 8;

@@ -1,5 +1,5 @@
-//! Implements `--lan-ports`, which lets other computers reach the ports that containers publish on all addresses, as a
-//! local Docker does.
+//! Implements `--lan-ports`. With this setting, if a container publishes a port on all addresses, other computers can
+//! reach that port, as they could with a local Docker.
 
 use std::path::Path;
 

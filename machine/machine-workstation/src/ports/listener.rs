@@ -20,8 +20,8 @@ static CONNECTIONS: LazyLock<Limit> = LazyLock::new(|| Limit::new("forwarded por
 const BUFFER: usize = 64 << 10;
 /// The pause before retrying an `accept` that failed for lack of file descriptors.
 const PAUSE: Duration = Duration::from_millis(100);
-/// The timeout of one connection attempt. It can be this short because a loopback connection succeeds at once unless
-/// its SYN was dropped, and then a new attempt is faster than waiting.
+/// The timeout of one connection attempt. It can be this short because a loopback connection normally succeeds at once.
+/// If the SYN was dropped, a new attempt is faster than waiting.
 const ATTEMPT: Duration = Duration::from_millis(2);
 const CONNECT_LIMIT: Duration = Duration::from_secs(60);
 /// The maximum number of UDP clients of one port; datagrams of further clients are dropped.

@@ -1,4 +1,4 @@
-//! Opens the ports that containers publish on this workstation too, for as long as the containers run. Each machine has
+//! Makes containers' published ports available on this workstation, for as long as the containers run. Each machine has
 //! a companion process for this, which watches the machine's engine and exits when the machine stops.
 //!
 //! This module is the interface for commands. The companion itself is in `companion`.
@@ -103,7 +103,7 @@ impl ContainerPort {
 }
 
 /// Makes this process remain an ancestor of the QEMU processes that it starts, even though they daemonise. Raising the
-/// backlog of QEMU's ports needs permission to trace QEMU, which some systems give only to its ancestors.
+/// backlog of QEMU's ports needs permission to trace QEMU, and some systems let a process trace only its descendants.
 pub fn adopt_hypervisors() {
     // Otherwise ssh and the engine keep QEMU's backlog there.
     let _ = workstation_os::adopt_descendants();

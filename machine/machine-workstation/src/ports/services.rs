@@ -18,8 +18,8 @@ pub(super) struct ApiServer {
 }
 
 impl ApiServer {
-    /// Returns the machine's API server, or `None` unless the machine runs Kubernetes. `cluster` is the directory of
-    /// its cluster.
+    /// Returns the machine's API server, or `None` if the machine does not run Kubernetes. `cluster` is the directory
+    /// of the machine's cluster.
     pub(super) fn of(cluster: PathBuf, forwards: &[Forward]) -> Option<Self> {
         let forward = forwards.iter().find(|it| it.guest_port == API_PORT && it.host_port != 0)?;
         Path::new(files::KUBERNETES).exists().then(|| Self { cluster, address: super::here(forward) })

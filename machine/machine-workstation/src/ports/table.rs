@@ -25,7 +25,8 @@ pub(super) struct Table {
     pub(super) closed: BTreeSet<MachinePort>,
     /// The forwards left behind by an earlier companion. They are kept until the published ports are known.
     left: Vec<Forward>,
-    /// Whether ports published on all of the machine's addresses are also opened on all of the workstation's addresses.
+    /// Whether a port is opened on all of the workstation's addresses when a container publishes it on all of the
+    /// machine's addresses.
     pub(super) is_on_lan: bool,
 }
 
@@ -67,8 +68,8 @@ impl Table {
         self.published.iter().map(|(binding, opened)| opened.shown(*binding)).collect()
     }
 
-    /// Returns whether this machine is the only user of the port's number on the workstation. That includes a number
-    /// that serves as a substitute for another of the machine's ports, because the substitute is given up as soon as a
+    /// Returns whether this machine is the only user of the port's number on the workstation. The result is also true
+    /// if the machine uses the number as a substitute for another port, because the substitute is released as soon as a
     /// container publishes that number.
     pub(super) fn holds(&self, port: MachinePort, recorded: &[Forward]) -> bool {
         // A front has a note if another program listens on IPv6.
@@ -305,7 +306,8 @@ impl Opened {
     }
 }
 
-/// Returns whether this forward uses a substitute number on the workstation that a published port now needs for itself.
+/// Returns whether this forward blocks a published port. That happens when the forward was given a substitute number on
+/// the workstation, and a published port now needs that number.
 fn is_in_the_way(forward: &Forward, published: &Bindings) -> bool {
     let occupied = MachinePort { protocol: forward.protocol, port: forward.host_port };
     let owners = published.keys().filter(|(port, _)| *port == occupied);

@@ -13,7 +13,7 @@ use super::front::{LOCALHOST, probe};
 
 /// The maximum number of listed ports, which must fit into a command line.
 const MAX_LISTED: usize = 4096;
-/// The timeout for probing a port. On the loopback, only a server with a full backlog takes any time.
+/// The timeout for probing a port. A probe on the loopback ends at once, unless the server's backlog is full.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// A published port, and the address of this workstation at which it is in use.

@@ -17,8 +17,8 @@ use super::listener::Listener;
 /// How long an idle ssh session stays open. A browser soon sends more requests, and a new login is slow on an emulated
 /// machine.
 const LINGER: Duration = Duration::from_secs(10);
-/// The maximum number of connections in one session. The machine's ssh server allows 256, and notices closed
-/// connections later than we do.
+/// The maximum number of connections in one session. It is well below the 256 that the machine's ssh server allows,
+/// because the server notices closed connections later than we do.
 const CONNECTIONS_PER_SESSION: usize = 128;
 
 /// The ssh access to a machine, with as many sessions as its connections need.

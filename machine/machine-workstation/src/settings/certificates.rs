@@ -32,7 +32,8 @@ const LIMIT: usize = 64 * 1024;
 /// The maximum depth that is searched below a directory of CAs.
 const DEPTH: u32 = 3;
 
-/// Returns the CAs that are neither public nor part of the distribution in `root`, in PEM format.
+/// Returns the custom CAs of the system at `root`, in PEM format. Public CAs and the CAs that the distribution ships
+/// are left out.
 pub(super) fn authorities(root: &Path, variable: Variables<'_>, warnings: &mut Vec<String>) -> String {
     let named: Vec<String> = VARIABLES.into_iter().filter_map(variable).collect();
     let places = ANCHORS.iter().map(|it| root.join(it)).chain(named.iter().flat_map(std::env::split_paths));

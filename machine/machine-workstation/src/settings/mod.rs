@@ -63,7 +63,7 @@ impl Sharing {
     }
 }
 
-/// Writes the settings that a local machine reads at its next boot. Its cluster's network bypasses the proxy.
+/// Writes the settings that a local machine reads at its next boot. Traffic to `cluster_network` bypasses the proxy.
 pub fn refresh(
     machine: &Machine,
     cluster_network: Option<Ipv4Addr>,

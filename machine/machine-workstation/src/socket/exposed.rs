@@ -1,5 +1,5 @@
-//! Records in the store which directories machines have had write access to. The record outlives shares and machines,
-//! because the symbolic links that containers leave behind outlive them too.
+//! Keeps a record, in the store, of every directory that a machine has been able to write to. A directory stays in the
+//! record after its share or machine is removed, because containers may have left symbolic links in it.
 
 use std::fs::{self, File};
 use std::io::ErrorKind;

@@ -12,8 +12,8 @@ use machine_types::{MachineName, State};
 use super::Usage;
 use crate::autostart::{LOGIN_LIMIT, local_machines, start_command};
 
-/// The environment variable that keeps `rmachine start` from replacing the socket server, whose clients are waiting for
-/// that start to finish.
+/// The environment variable that tells `rmachine start` not to replace the socket server. The server sets it when
+/// starting the machine, because the server's clients are waiting for that start to finish.
 pub(super) const VARIABLE: &str = "RMACHINE_STARTED_BY_SOCKET";
 const STATE_LIMIT: Duration = Duration::from_secs(10);
 

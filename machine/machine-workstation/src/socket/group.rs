@@ -12,7 +12,8 @@ pub(super) const ENGINE_SOCKETS: [&str; 2] = ["/var/run/docker.sock", "/run/dock
 const MACHINE_GROUP: &str = "233";
 
 /// Returns the group ids that users pass to give a container access to the engine: the group of the machine's `socket`,
-/// the group of a local Docker's socket, and root's group, which instructions for Docker Desktop use.
+/// the group of a local Docker's socket, and root's group. Root's group is included because instructions written for
+/// Docker Desktop use it.
 pub(super) fn of_sockets(socket: &Path) -> Vec<u32> {
     let files = [socket, Path::new(ENGINE_SOCKETS[0])].into_iter().flat_map(Path::metadata);
     files.map(|file| file.gid()).chain([0]).collect()

@@ -82,7 +82,7 @@ impl Body {
         self == Self::Bytes(0)
     }
 
-    /// Returns how many of these bytes belong to the body, and passes those that are its content to `content`.
+    /// Returns how many of `bytes` belong to the body. Calls `content` with the body's data, without any chunk framing.
     pub(super) fn advance(&mut self, bytes: &[u8], mut content: impl FnMut(&[u8])) -> io::Result<usize> {
         let mut rest = bytes;
         while !rest.is_empty() && !self.is_done() {
@@ -142,8 +142,8 @@ pub(super) fn error(status: http::StatusCode, method: &str, message: &str) -> Ve
     format!("HTTP/1.1 {status}\r\n{fields}\r\n\r\n{}", if method == "HEAD" { "" } else { &body }).into_bytes()
 }
 
-/// Determines a body's framing from the headers. A message that could be split in two ways is refused, so that the
-/// engine sees the same requests as we do.
+/// Determines a body's framing from the headers. A message with ambiguous framing is refused, so that the engine sees
+/// the same requests as we do.
 fn framing(fields: &[Header<'_>]) -> io::Result<Option<Body>> {
     let lengths: Vec<&[u8]> = values(fields, "content-length").collect();
     let codings: Vec<&[u8]> = values(fields, "transfer-encoding").collect();

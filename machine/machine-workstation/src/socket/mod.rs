@@ -158,8 +158,8 @@ pub fn ensure(context: &Context, machine: &Machine) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Restarts the socket server for a machine that has just started, because the running server may be an older version
-/// of rmachine and its connections to the engine are dead. A server that has itself started the machine is kept.
+/// Restarts the socket server after its machine has started. The running server may be an older version of rmachine,
+/// and its connections to the engine are dead. However, if the server itself started the machine, it is not restarted.
 pub fn restart(context: &Context, machine: &Machine) -> Result<(), Failure> {
     if variable(first_start::VARIABLE).is_none() {
         retire(&machine.place.dir);
@@ -197,8 +197,8 @@ pub fn follow_rename(context: &Context, old: &MachineName, machine: &Machine) {
     warn(restart(context, machine));
 }
 
-/// Removes the Docker context and stops the socket server of a machine that is being removed. Failures are printed as
-/// warnings.
+/// Cleans up for a machine that is being removed: removes its Docker context, and stops its socket server. Failures are
+/// printed as warnings.
 pub fn forget(context: &Context, name: &MachineName) {
     let dir = context.store.machine(name);
     let Some(usage) = Usage::read(&dir) else { return };

@@ -68,7 +68,8 @@ struct State {
     /// The engine's endpoint. It is dropped at the first sign that the engine ended, since the engine may return at
     /// another address or with other keys.
     endpoint: Option<Endpoint>,
-    /// The idle connections, with the time of their last use, on a clock that also runs while the workstation sleeps.
+    /// The idle connections, each with the time of its last use. The times come from the system clock, which keeps
+    /// running while the workstation sleeps.
     idle: Vec<(Connection, SystemTime)>,
 }
 

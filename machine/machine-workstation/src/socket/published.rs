@@ -1,6 +1,6 @@
-//! Checks that the ports that a container publishes are free on this workstation. If a port is in use, the start fails
-//! as it does with dockerd. Without this check the companion would choose a different port, and `localhost` would reach
-//! the other program.
+//! Checks that a container's published ports are free on this workstation. If a port is in use, the start fails as it
+//! does with dockerd. Without this check the companion would choose a different port, and `localhost` would reach the
+//! other program.
 //!
 //! The engine makes the same check for every start, except in a cluster or with an image of 0.4.0 or earlier. The
 //! engine's check allows a port that another machine publishes.
@@ -66,9 +66,10 @@ fn leaves_a_choice(host_config: &Value) -> bool {
         || port_bindings(host_config).any(|binding| !binding["HostPort"].as_str().is_some_and(is_fixed))
 }
 
-/// Sends the engine the port numbers that are in use on the workstation, so that it does not choose them.
+/// Tells the engine which port numbers are in use on the workstation, so that the engine does not choose them.
 fn send_taken_ports(server: &Server) -> Result<(), Failure> {
-    /// The lock that serialises the commands that send the taken ports, because they share a temporary file.
+    /// The lock that allows only one call of this function to send at a time, because all calls write the same
+    /// temporary file.
     static SENDING: Mutex<()> = Mutex::new(());
     let Some(machine) = forwarding(server) else { return Ok(()) };
     let _alone = SENDING.lock();
@@ -167,9 +168,9 @@ pub(super) fn conflict(server: &Server, bindings: &Bindings, tolerated: &[Forwar
     taken::conflict(bindings, is_on_lan, is_own)
 }
 
-/// Returns the hint for a port that is published on an address of the workstation, which the machine does not have. We
-/// only give a hint and do not open the port, because opening a port to other computers must be the user's decision,
-/// and never the result of an engine's report.
+/// Returns a hint if a port is published on an address that the workstation has but the machine lacks. We do not open
+/// the port on that address. Exposing a port to other computers must be the user's decision, and never the result of an
+/// engine's report.
 fn address_hint(server: &Server, (port, only_at): Binding) -> Option<(&'static str, String)> {
     let address = only_at.filter(|address| !address.is_loopback())?;
     probe(port.protocol, SocketAddr::new(address, 0)).ok()?;

@@ -43,7 +43,8 @@ impl<R: AsyncRead + Unpin> Reader<R> {
         }
     }
 
-    /// Passes on the first `head` bytes of the buffer and the body after them, each part as soon as it arrives.
+    /// Forwards a message: first its head, which is the first `head` bytes of the buffer, and then its body. Each part
+    /// of the body is forwarded as soon as it arrives.
     pub(super) async fn forward(
         &mut self,
         mut head: usize,

@@ -1,5 +1,5 @@
 //! Relays one client's connection to the engine. Requests are passed on unchanged, except for the sources of bind
-//! mounts. Responses to requests that create, start or update may have `advice` added.
+//! mounts. The relay may add `advice` to the response to a create, start or update request.
 //!
 //! Bodies are streamed in both directions at once. A response without a length turns the connection into a raw stream,
 //! which is how attach, exec, `/grpc` and `/session` work; either side may then close its half.
@@ -56,8 +56,8 @@ enum Outcome {
 /// An error of our own for the client.
 type Rejection = (StatusCode, String);
 
-/// Serves a connection until it closes. An error on either side closes the connection, and that side is left to report
-/// it.
+/// Serves a connection until it closes. If the client or the engine fails, the connection is closed, and reporting the
+/// error is left to the side that failed.
 pub(super) async fn serve(server: Arc<Server>, stream: UnixStream) {
     let (reader, writer) = stream.into_split();
     let mut client = Client { reader: Reader::new(reader), writer };
@@ -193,7 +193,8 @@ fn put_request(client: &mut Client, request: &mut Request, head: &[u8], body: &[
     client.reader.buffer.splice(..0, whole);
 }
 
-/// Sends a request that is already complete in the client's buffer to the engine, and adds advice to the response.
+/// Sends a request to the engine, and adds advice to the response. The whole request must already be in the client's
+/// buffer.
 async fn exchange_with(
     advice: &Advice,
     server: &Server,
@@ -250,7 +251,8 @@ async fn exchange(
     }
 }
 
-/// Notifies the engine when the client stops sending, which is what ends `docker events` and a cancelled build.
+/// Notifies the engine when the client stops sending. The engine relies on this notification to end `docker events` or
+/// a cancelled build.
 async fn pass_hangup(
     client: &mut Reader<OwnedReadHalf>,
     engine: &mut (impl AsyncWrite + Unpin),

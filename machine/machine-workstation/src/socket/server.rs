@@ -36,8 +36,8 @@ pub(super) struct Server {
     pub(super) name: MachineName,
     /// Whether the next request starts the machine. The mutex stays locked while the machine starts.
     starts_machine: Mutex<bool>,
-    /// Why the machine's automatic start failed. The reason is kept for later requests, because the request that
-    /// triggers the start is usually a ping, whose error clients do not show.
+    /// Why the machine's automatic start failed. The start is usually triggered by a ping, and clients do not show a
+    /// ping's error, so the reason is kept for later requests.
     start_failure: OnceLock<String>,
     pub(super) pool: Pool,
     pub(super) shares: Shares,

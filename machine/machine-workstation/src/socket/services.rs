@@ -1,4 +1,4 @@
-//! Checks that the ports which a swarm service is about to publish are free on this workstation.
+//! Checks that a swarm service's ports are free on this workstation, before the service publishes them.
 //!
 //! If another program uses a port, the request fails. A warning would not be enough, because `docker stack deploy` does
 //! not print the warnings of a new service. A port that another machine publishes just gets a different number, as it

@@ -226,8 +226,8 @@ impl Shares {
         Ok(())
     }
 
-    /// Removes the on-demand shares that no container (running or not), volume or service uses. Returns `false` if some
-    /// shares may have been requested too recently to tell whether they are used.
+    /// Removes unused on-demand shares. A share is in use if a volume, a service or a container (running or not) refers
+    /// to it. Returns `false` if it is too early to decide, because some shares may have been requested only recently.
     pub(super) fn collect(&self) -> Result<bool, Failure> {
         let now = Instant::now();
         self.recent().retain(|_, requested| now.saturating_duration_since(*requested) < GRACE);

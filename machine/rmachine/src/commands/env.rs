@@ -54,7 +54,8 @@ const CLUSTER_VARIABLES: [&str; 9] = [
     "ETCDCTL_KEY",
 ];
 
-/// Returns the variables that point the clients of a cluster to it; `first` is the machine that fleetctl talks to.
+/// Returns the environment variables that clients need to reach a cluster. `first` is the machine that fleetctl talks
+/// to.
 pub(crate) fn cluster_variables(
     context: &Context,
     cluster: &MachineName,

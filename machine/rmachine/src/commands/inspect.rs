@@ -44,8 +44,8 @@ fn everything(machine: &Machine) -> Value {
     value
 }
 
-/// Makes a record's paths absolute, since scripts pass them to other programs. The store keeps them relative so that it
-/// can be moved.
+/// Makes a record's paths absolute, since scripts pass them to other programs. The stored paths are relative, so that
+/// the store can be moved.
 fn make_absolute(value: &mut Value, store: &Path) {
     const PATHS: [&str; 8] = [
         "CertDir",

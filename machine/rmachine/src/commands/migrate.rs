@@ -166,7 +166,8 @@ impl Migration<'_> {
     }
 }
 
-/// Returns whether `name` selects this tag. A name without a tag stands for all its tags, as in `docker save`.
+/// Returns whether `name` selects the image `tag`. As in `docker save`, a bare repository name selects all tags of that
+/// repository.
 fn is_named(tag: &str, name: &str) -> bool {
     tag == name || tag.rsplit_once(':').is_some_and(|(repository, _)| repository == name)
 }

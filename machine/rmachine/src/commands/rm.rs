@@ -257,7 +257,7 @@ fn remove(
 }
 
 /// Saves the login key of an adopted host, because the host outlives the machine's record. If a rotation has replaced
-/// the owner's ssh key, this may be the only key that still works.
+/// the owner's ssh key, the saved key may be the only key that still works.
 fn keep_rotated_key(context: &Context, name: &MachineName) -> Result<(), Failure> {
     let Ok(machine) = Machine::load(context, name) else { return Ok(()) };
     let public = std::fs::read_to_string(machine.place.dir.join(LOGIN_PUBLIC_KEY)).unwrap_or_default();

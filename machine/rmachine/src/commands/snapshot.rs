@@ -260,7 +260,8 @@ pub(crate) fn copy_disk(
     machine.drive(context, printer, READY_LIMIT, |driver, session| driver.copy_disk(session, to))
 }
 
-/// Fails for a cluster member, because the store relies on members never losing data and never being duplicated.
+/// Fails if the machine is in a cluster. The cluster's store assumes that a member never loses data and is never
+/// duplicated.
 pub(crate) fn refuse_member(machine: &Machine, what: &str) -> Result<(), Failure> {
     let Some(cluster) = &machine.record.host_options.cluster else { return Ok(()) };
     let name = &machine.record.name;

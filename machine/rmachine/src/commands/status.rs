@@ -45,7 +45,8 @@ pub(crate) struct Status {
     timeout: u32,
 }
 
-/// The default and minimum of `--timeout`, which limits reads from kv, fleet and the engine, in seconds.
+/// The default and minimum value of `--timeout`, in seconds. That timeout applies to reads from kv, fleet and the
+/// engine.
 const ANSWER_SECONDS: u32 = 4;
 const LIMIT: Duration = Duration::from_secs(10);
 
@@ -340,8 +341,8 @@ fn days_left_in_use(context: &Context, cluster: &MachineName, machine: &Machine)
     Some((end - OffsetDateTime::now_utc()).whole_days())
 }
 
-/// Returns the days left on the workstation's copy of a machine's certificate. Returns `None` if the machine must have
-/// replaced that certificate by now.
+/// Returns the days left on the workstation's copy of a machine's certificate. Returns `None` if the copy is due for
+/// renewal or is not signed by the cluster's CA, because the machine will have replaced that certificate by now.
 fn days_left_as_issued(context: &Context, cluster: &MachineName, machine: &Machine) -> Option<i64> {
     let text = |path: std::path::PathBuf| std::fs::read_to_string(path).ok();
     let ca = text(context.store.cluster(cluster).join("ca.pem"))?;

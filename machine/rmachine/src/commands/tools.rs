@@ -64,8 +64,9 @@ pub(super) fn for_cluster(context: &Context, program: &str, name: &MachineName) 
     Ok(command)
 }
 
-/// Returns whether the arguments only ask for help, which needs no cluster. A trailing help flag does not count after
-/// `ssh`, `lock` or more than two words, because it may be meant for a command that the client runs.
+/// Returns whether the arguments only ask for help, which needs no cluster. A trailing help flag does not count if the
+/// subcommand is `ssh` or `lock`, or if more than two words precede the flag. In those cases, the flag may be meant for
+/// a command that the client runs.
 fn requests_help(words: &[String]) -> bool {
     let is_help = |word: &String| ["--help", "-h"].contains(&word.as_str());
     match words {

@@ -34,8 +34,8 @@ impl Workstation {
         Self { dir: tempfile::tempdir().expect("a directory") }
     }
 
-    /// Creates a workstation whose programs start without root's capabilities, which would hide permission errors. The
-    /// programs keep root's uid, so that they can read a checkout below `/root`.
+    /// Creates a workstation whose programs start without root's capabilities, because those capabilities would hide
+    /// permission errors. The programs keep root's uid, so that they can read a checkout below `/root`.
     fn unprivileged() -> Self {
         use rustix::thread::{CapabilitiesSecureBits, set_capabilities_secure_bits};
         if rustix::process::geteuid().is_root() {

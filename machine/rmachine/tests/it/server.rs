@@ -14,8 +14,8 @@ pub(crate) struct Request {
     pub(crate) body: String,
 }
 
-/// Serves until the test ends. `identity` is called for the certificate and key (PEM) at each connection, so they may
-/// be created later. `answer` returns the status and body.
+/// Serves until the test ends. Each connection calls `identity` to get the certificate and key (PEM), so they need not
+/// exist when the server starts. `answer` returns a response's status and body.
 pub(crate) fn serve(
     identity: impl Fn() -> Option<(String, String)> + Send + Sync + 'static,
     answer: impl Fn(&Request) -> (u16, String) + Send + Sync + 'static,

@@ -99,7 +99,8 @@ fn start_store(node: &Node) {
     ));
 }
 
-/// Starts fleetd as a unit of the real supervisor, below the cgroup that the node removes when it is dropped.
+/// Starts fleetd as a unit of the real supervisor. The units run below the node's cgroup, which is removed when the
+/// node is dropped.
 fn start_fleet(node: &Node, cgroups: &str) {
     let dir = node.dir().display();
     let id = machine_id(node);

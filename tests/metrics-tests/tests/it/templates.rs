@@ -2,8 +2,8 @@
 
 use crate::{cluster, fleetctl, write};
 
-/// A unit that is busy while the file `load/on` exists. Its CPU limit is so low that it reaches the target even on a
-/// loaded computer.
+/// A unit that is busy while the file `load/on` exists. Its CPU limit is so low that its usage reaches the autoscaler's
+/// target even on a loaded computer.
 const WEB: &str = "[Service]
 ExecStart=/run/node/docker run --init --rm --name web-%i --cpus 0.1 -v /run/node/load:/load busybox \
 sh -c 'while :; do [ -e /load/on ] || sleep 1; done'

@@ -1,5 +1,5 @@
-//! The failure matrix. After each fault a checker compares the swarm's tasks with the containers of all nodes.
-//! `SWARM_FAILURE_ROUNDS` repeats it.
+//! Tests a swarm against a matrix of faults. After each fault a checker compares the swarm's tasks with the containers
+//! of all nodes. `SWARM_FAILURE_ROUNDS` sets how many times the matrix runs.
 
 use std::time::Duration;
 

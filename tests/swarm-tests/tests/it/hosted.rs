@@ -14,7 +14,7 @@ fn reboot(node: &Node) {
     boot(node);
 }
 
-/// Repeats a command until it succeeds, because a node that has only just started is refused at first.
+/// Repeats a command until it succeeds. The swarm may refuse the command at first if a node has only just started.
 fn once_accepted(node: &Node, line: &str) {
     node.wait_for(&format!("{line} >/dev/null"), "");
 }

@@ -1,4 +1,4 @@
-//! Tests that swarm data stored by an earlier release loads completely, and that its tasks run again.
+//! Tests that a swarm's data from an earlier release loads completely, and that the swarm's tasks run again.
 
 use serde_json::Value;
 use swarm_tests::{Lab, Node};

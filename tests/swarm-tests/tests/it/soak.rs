@@ -202,7 +202,7 @@ impl Soak {
     }
 
     /// Waits until all nodes are back and each workload has one writer. Checks that no workload ever had two writers at
-    /// once, except a movable workload if a node `was_unreachable`.
+    /// once. If a node `was_unreachable`, movable workloads are exempt from this check.
     fn settle(&self, was_unreachable: bool) {
         for node in &self.nodes {
             node.wait_for("docker node ls | grep -c Ready", "3");
@@ -237,7 +237,7 @@ impl Soak {
             .unwrap_or_default()
     }
 
-    /// Starts a unit and a job on every node, and returns how long it took until all six had run.
+    /// Starts a unit and a job on each of the three nodes, and returns how long it took until all six had run.
     fn command_all(&mut self) -> Duration {
         self.commands += 1;
         let name = format!("command{}", self.commands);

@@ -36,8 +36,8 @@ fn a_machine_runs_containers_builds_shares_a_directory_and_stops() -> Result<()>
     Ok(())
 }
 
-/// Checks that the default seccomp profile applies, by trying to create a user namespace in a container. Only that
-/// profile prevents it.
+/// Checks that the default seccomp profile applies, by trying to create a user namespace in a container. Without the
+/// profile, the attempt succeeds.
 fn is_confined(here: &Workstation, image: &str) -> Result<()> {
     let script = "grep Seccomp: /proc/self/status; unshare -U true 2>&1 && echo allowed; true";
     let run = |flags: &str| on(here, "m", &format!("docker run --rm {flags} {image} sh -c '{script}'"));
@@ -60,9 +60,9 @@ fn builds(here: &Workstation) -> Result<()> {
     Ok(())
 }
 
-/// Checks shared directories across architectures, whose `open` flags have different values. arm64's `O_LARGEFILE`,
-/// which every `open` sets, has the value of x86's `O_NOFOLLOW`, and arm64's `O_DIRECT` has that of x86's
-/// `O_DIRECTORY`.
+/// Checks that shared directories work across architectures, although the values of the `open` flags differ. arm64's
+/// `O_LARGEFILE`, which every `open` sets, has the value of x86's `O_NOFOLLOW`, and arm64's `O_DIRECT` has that of
+/// x86's `O_DIRECTORY`.
 fn shares(here: &Workstation) -> Result<()> {
     let script = "cd /site; cat page; echo second >> page; mkdir made; ln -s ../page made/link; \
                   dd if=made/link of=made/copy iflag=direct bs=4096 status=none; ls made";

@@ -16,9 +16,9 @@ use system_tests::ran;
 
 use crate::computers::guide as rack;
 
-/// Checks that every command block of the README, "Your first hour" and the `apply` guide is run by a test or states
-/// why not. The tests that run the blocks are not part of CI, but this check is, so a page cannot lose its test
-/// unnoticed.
+/// Checks the command blocks of the README, "Your first hour" and the `apply` guide. Each block must either be run by a
+/// test, or state why it is not run. The tests that run the blocks are not part of CI, but this check is, so a page
+/// cannot lose its test unnoticed.
 #[test]
 fn every_block_is_in_a_story_or_says_why_not() -> Result<()> {
     for page in [pages::README, pages::FIRST_HOUR, pages::APPLY] {

@@ -45,8 +45,8 @@ fn an_update_survives_power_cuts_while_it_is_written_and_on_trial() -> Result<()
     Ok(())
 }
 
-/// Waits until the disk has data at `offset`. It polls often in order to catch the update while it is writing, since a
-/// slot is complete a second or two after its first write.
+/// Waits until the disk has data at `offset`. An update takes only a second or two to write a slot, so this function
+/// polls often to catch the write in progress.
 fn wait_for_data(disk: &File, offset: u64) -> Result<()> {
     let start = Instant::now();
     let mut sector = [0; 512];

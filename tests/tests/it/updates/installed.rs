@@ -13,7 +13,8 @@ use super::{Process, TIMEOUT, read_log, wait_for_line};
 
 const MAC: &str = "52:54:00:00:00:21";
 
-/// The QEMU devices for a SCSI disk, as in most clouds. The image must find the driver for it too.
+/// The QEMU devices for a SCSI disk, as in most clouds. The image must be able to find the driver for this kind of disk
+/// too.
 const SCSI: &str = "virtio-scsi-pci -device scsi-hd";
 
 fn start<'a>(store: &'a Path, disk: &str, more: &str) -> Result<Computer<'a>> {

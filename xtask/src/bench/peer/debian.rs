@@ -1,8 +1,8 @@
 //! The guest that we compare against, which runs Debian 13 with systemd, dockerd and virtiofsd. virtiofsd uses its
 //! default caching.
 //!
-//! It has less to do than a guest of Lima or Colima: no firmware, boot loader or cloud-init, no agent that forwards
-//! ports, and neither ssh nor TLS in front of its engine.
+//! This guest has less to do than a guest of Lima or Colima: no firmware, boot loader or cloud-init, no agent that
+//! forwards ports, and neither ssh nor TLS in front of its engine.
 
 use std::fs;
 use std::io::Write as _;
@@ -19,8 +19,8 @@ use crate::bench::create::debian::free_port;
 const TIMEOUT: Duration = Duration::from_secs(600);
 
 /// The script that starts virtiofsd with its own C library, which may be newer than this computer's. virtiofsd runs
-/// with file handles, because it would otherwise need a descriptor for each file that the guest knows, which exceeds
-/// many systems' limits.
+/// with file handles. Without them, it would need a descriptor for each file that the guest knows, and many systems do
+/// not allow that many descriptors.
 const VIRTIOFSD: &str = r#"libraries=inputs/debian/usr/lib/x86_64-linux-gnu
     exec $libraries/ld-linux-x86-64.so.2 --library-path $libraries inputs/debian/usr/libexec/virtiofsd \
         --socket-path share.sock --shared-dir ~/share --inode-file-handles=prefer --log-level error"#;

@@ -1,8 +1,8 @@
 //! Handles the key `backups` of a cluster's file. The key describes all backup settings, whereas the flags of `cluster
 //! backups set` change only some.
 //!
-//! The credentials do not default to AWS's usual variables: managers store the credentials, and those variables may
-//! hold the more powerful key that creates servers.
+//! The bucket's credentials are not read from AWS's usual environment variables by default. Those variables may hold
+//! the more powerful key that creates servers, which would then be stored on the managers.
 
 use std::time::Duration;
 

@@ -17,8 +17,8 @@ use crate::kubernetes_flags;
 
 /// The `driver` value for machines that have joined the cluster by other means, and that `apply` cannot create.
 pub(super) const JOINED: &str = "joined";
-/// The flags of `create` that a cluster file may not use, because their values follow from other keys or they make no
-/// sense in a file.
+/// The flags of `create` that a cluster file may not use. Each of these flags either gets its value from other keys, or
+/// makes no sense in a file.
 const EXCLUDED: [&str; 5] = ["driver", "cluster", "managers", "discovery", "yes"];
 const MAX_FILE: u64 = 4 << 20;
 

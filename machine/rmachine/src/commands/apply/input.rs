@@ -1,4 +1,5 @@
-//! A cluster's file with all files that it names, checked as far as possible without a cluster or a provider.
+//! Loads a cluster file and all the files that it names. They are checked as far as is possible without contacting a
+//! cluster or a provider.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -58,8 +59,8 @@ impl Input {
         in_file(&self.path, Diagnostic { hint: failure.hint, ..place.error(failure.message) })
     }
 
-    /// Adds to a failure the position in the file where `flag` is set. If the machine's entry does not set that flag,
-    /// adds the position of the entry.
+    /// Annotates a failure with the position of `flag` in the cluster file. If the machine's entry does not set that
+    /// flag, the position of the entry is used.
     pub(super) fn at_setting(&self, group: &Group, flag: &str, failure: Failure) -> Failure {
         self.at(group.setting(flag).map_or(&group.at, |setting| &setting.at), failure)
     }

@@ -147,8 +147,8 @@ fn listed_members(run: &Run<'_>) -> Result<Vec<MachineName>, Failure> {
     Ok(names)
 }
 
-/// Returns the name under which the file lists a machine, if the file uses the machine's original name instead of its
-/// local `name`. Without this lookup, the machine would seem to be missing from the file.
+/// Returns a machine's original name if the cluster file uses that name instead of the machine's local `name`. Without
+/// this lookup, the machine would seem to be missing from the file.
 fn name_in_file(run: &Run<'_>, name: &MachineName) -> Option<MachineName> {
     let original = roster::original_name(run.context, name)?;
     (run.input.group_of(name).is_none() && run.input.group_of(&original).is_some()).then_some(original)

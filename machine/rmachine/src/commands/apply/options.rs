@@ -1,8 +1,9 @@
-//! Normalises a machine's options from the file and from its record, and classifies how each option can be changed.
+//! Normalises a machine's options from the cluster file and from the machine's record, and classifies how each option
+//! can be changed.
 //!
-//! Built-in drivers store their flags under similar names, but may complete or convert the values, which then seem to
-//! differ from the file. Such a spurious difference must not destroy a machine, so of these stored flags only those in
-//! [`DEFINING`] lead to a replacement.
+//! A built-in driver stores each flag in a record field with a similar name. The driver may complete or convert the
+//! value, which then seems to differ from the file. Such a spurious difference must not destroy a machine, so a stored
+//! flag can cause a replacement only if it is in [`DEFINING`].
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -27,7 +28,8 @@ use crate::commands::set::{Set, engine};
 
 /// The size options, in MiB, CPUs and MB.
 pub(super) const SIZES: [&str; 3] = ["memory", "cpus", "disk"];
-/// The flags, without the driver's prefix, that choose a server's size or location and are stored unchanged.
+/// The flags that choose a server's size or location, and whose values drivers store unchanged. The names omit the
+/// driver's prefix.
 const DEFINING: [&str; 8] =
     ["server-type", "server-location", "instance-type", "root-size", "volume-type", "size", "region", "zone"];
 /// Flags that control how `create` runs and do not describe the machine.
@@ -71,8 +73,8 @@ pub(super) fn desired(
     options
 }
 
-/// Returns a value for the file at `path` that is the same in every checkout: the file's content, or its path relative
-/// to `directory` if it is not a readable file.
+/// Converts a path to a value that is the same in every checkout. If `path` is a readable file, the value is the file's
+/// content. Otherwise it is the path relative to `directory`.
 fn portable(path: &str, directory: &Path) -> String {
     let path = Path::new(path);
     if path.is_file()
@@ -83,8 +85,8 @@ fn portable(path: &str, directory: &Path) -> String {
     path.strip_prefix(directory).unwrap_or(path).display().to_string()
 }
 
-/// Returns the name of the `set` flag that has this driver flag as an alias. Returns `flag` itself if there is no such
-/// alias.
+/// Returns the main name of a flag. If `flag` is an alias of one of the flags of `rmachine set`, the result is that
+/// flag's name. Otherwise it is `flag` itself.
 pub(super) fn canonical(flag: &str) -> String {
     let flags = flags_of::<Set>();
     let found = flags.iter().find(|it| it.get_all_aliases().is_some_and(|aliases| aliases.contains(&flag)));

@@ -1,8 +1,8 @@
 //! Deploys the stacks of a cluster's file, using the same code as the machines' `docker stack deploy`.
 //!
 //! A swarm fills in the specs that it receives and never returns secrets, so its state cannot be compared with the
-//! files. Instead, a digest of a stack's files, pushed images and services is stored once the stack runs. Any change
-//! alters the digest, and a failed or interrupted deploy has no digest.
+//! files. Instead, once a stack runs, `apply` stores a digest that covers the stack's files, its pushed images and its
+//! services. Any change alters the digest, and a failed or interrupted deploy has no digest.
 
 use std::collections::BTreeSet;
 

@@ -78,8 +78,8 @@ pub(super) fn stored(kv: &Kv) -> Result<BTreeMap<UnitName, (UnitOptions, TargetS
     units.ok_or_else(|| Failure::new("the fleet lists a unit that cannot be read"))
 }
 
-/// Returns the cluster's units. Leaves out the unlisted instances of a listed template, which belong to `fleetctl
-/// scale` or to an autoscaler.
+/// Returns the cluster's units. If the cluster file lists a template, any instances that the file does not list are
+/// left out, because they belong to `fleetctl scale` or to an autoscaler.
 pub(super) fn observe(run: &Run<'_>, kv: &Kv) -> Result<Vec<Object>, Failure> {
     let mut objects = Vec::new();
     for (name, (options, state)) in stored(kv)? {
@@ -149,8 +149,9 @@ pub(super) fn fleetctl(run: &Run<'_>, words: &[&str]) -> Result<(), Failure> {
     })
 }
 
-/// Returns whether a unit needs an update, because its content differs from the stored content or its rollout is
-/// unfinished or has failed. The rollout is checked because it stores the new content before it updates anything.
+/// Returns whether a unit needs an update. It does if its content differs from the stored content, or if its rollout is
+/// unfinished or has failed. Comparing the content is not enough, because a rollout stores the new content before it
+/// updates anything.
 fn needs_update(kv: &Kv, unit: &Unit, stored: &UnitOptions) -> bool {
     if !unit.options.same_as(stored) {
         return true;

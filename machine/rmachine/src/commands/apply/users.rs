@@ -75,8 +75,8 @@ pub(super) fn remove(run: &Run<'_>, name: &str) -> Result<(), Failure> {
     cluster_command(run, ["user", "rm", run.cluster.as_str(), name])
 }
 
-/// Checks that the cluster's network allows users. `are_on_switch` says whether the plan's new machines, if any, will
-/// be on the switch.
+/// Fails if the cluster is on this workstation's switch, because such a cluster cannot have users. `are_on_switch` says
+/// whether the plan's new machines, if any, will be on the switch.
 pub(super) fn check_network(run: &Run<'_>, name: &str, are_on_switch: Option<bool>) -> Result<(), Failure> {
     let has_switch = cluster::find(run.context, run.cluster)?.is_some_and(|record| !record.is_routed());
     if are_on_switch.unwrap_or(has_switch) {

@@ -166,7 +166,7 @@ fn print_settings(settings: &Settings) {
 }
 
 /// Lists a cluster's backups. The backups on the managers are printed even if the bucket cannot be listed, for example
-/// without a quorum.
+/// because the store has no quorum.
 fn list(context: &Context, args: &List) -> Result<(), Failure> {
     let reports = backups::reports(&Kv::of(context, &args.cluster)?, |_| true);
     let uploaded = uploaded(context, args);

@@ -17,7 +17,8 @@ use serde_json::Value;
 
 use super::Create;
 
-/// The engine's variables that keep a swarm working on a machine that often waits seconds for a CPU.
+/// The engine's environment variables for longer timeouts. They keep a swarm working even if a machine often has to
+/// wait seconds for a CPU.
 const LONG_TIMEOUTS: [(&str, &str); 2] = [("FLEET_AGENT_TTL", "30s"), ("FLEET_ETCD_REQUEST_TIMEOUT", "15s")];
 
 /// Rejects the settings that the engine would reject.

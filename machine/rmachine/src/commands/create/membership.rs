@@ -28,7 +28,8 @@ pub(super) fn is_new(context: &Context, args: &Create) -> Result<bool, Failure> 
     Ok(known.is_none_or(|cluster| !cluster.is_bootstrapped()))
 }
 
-/// Returns the cluster that a machine joins only after booting, because its address is not known earlier.
+/// Returns the machine's cluster if the machine has to join it after booting. That applies to a machine that is not on
+/// a switch, because its address is not known earlier.
 pub(super) fn to_join_after_boot(args: &Create, machine: &Machine) -> Option<MachineName> {
     if machine.switch().is_none() { to_join(args, machine) } else { None }
 }
@@ -56,8 +57,8 @@ pub(super) fn announce(context: &Context, args: &Create, cluster: &MachineName) 
     }
 }
 
-/// Returns the cluster that a machine is to join. A machine whose engine is not ours joins no cluster through
-/// docker-machine's swarm flags; those flags are only recorded.
+/// Returns the cluster that a machine is to join. If the machine does not run our engine, docker-machine's swarm flags
+/// are only recorded, and do not make it join a cluster.
 fn to_join(args: &Create, machine: &Machine) -> Option<MachineName> {
     let name = args.cluster_name()?;
     if args.cluster.is_none() && machine.driver.has_own_engine() {

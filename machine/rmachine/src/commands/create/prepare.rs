@@ -28,9 +28,8 @@ pub(crate) struct Prepared {
     resumed: bool,
 }
 
-/// Returns the machines in `names` that are still to be created. A machine that is already finished is an error, unless
-/// other machines in `names` are unfinished. The command then resumes an interrupted create, and skips the finished
-/// machines.
+/// Returns the machines in `names` that are still to be created. If some of the machines are unfinished, the command is
+/// resuming an interrupted create, so finished machines are skipped. Otherwise, naming a finished machine is an error.
 pub(super) fn left_to_create(
     context: &Context,
     args: &Create,

@@ -32,7 +32,8 @@ static TURN: Mutex<()> = Mutex::new(());
 /// The login timeout for an existing host, whose sshd may be restarting. It is short, because hosts ban clients that
 /// keep trying a wrong key.
 const EXISTING_HOST_TIMEOUT: Duration = Duration::from_secs(2);
-/// The empty marker file in a machine's directory that means that the server existed before the machine was created.
+/// The name of an empty marker file in a machine's directory. The file records that the server existed before the
+/// machine was created.
 const OLDER_SERVER: &str = "older-server";
 
 /// Returns whether the driver provides a system that is not ours.
@@ -109,9 +110,10 @@ pub(super) fn run(
     Ok(())
 }
 
-/// Returns whether a failed machine must be kept as unfinished instead of being removed. That is the case if the
-/// driver's server turned out to be older than the machine, or if the takeover of an existing host has begun. Such a
-/// host is not removed, and its takeover can be resumed only with the machine's directory.
+/// Returns whether a failed machine must be kept as unfinished instead of being removed. There are two such cases. In
+/// the first, the driver's server turns out to have existed before the machine was created. In the second, the takeover
+/// of an existing host has begun. That host continues to exist, and resuming its takeover needs the machine's
+/// directory.
 pub(super) fn must_stay(machine: &Machine) -> bool {
     is_older_server(machine) || is_existing_host(machine) && has_begun(&machine.place)
 }

@@ -48,7 +48,8 @@ pub(super) fn undo(context: &Context, mut machine: Machine, mut failure: Failure
     failure
 }
 
-/// Replaces a hint that points to a unit's log with the end of that log, since the machine is about to be removed.
+/// Adds the end of a unit's log to the failure, if the failure's hint points to that log. The hint is then dropped,
+/// because the machine is about to be removed.
 fn explain(machine: &Machine, failure: &mut Failure) {
     let Some(unit) = unit_to_look_at(&failure.hint) else { return };
     let command = format!("journalctl -u {unit} -n {READ} -o cat --no-pager");

@@ -46,7 +46,8 @@ pub(super) struct PendingManagers {
     changed: Condvar,
 }
 
-/// A guard that counts one manager as pending until it is dropped, whether or not the creation succeeded.
+/// A guard that counts one manager as pending. When the guard is dropped, the manager is no longer pending, even if its
+/// creation failed.
 pub(super) struct PendingManager<'a> {
     all: &'a PendingManagers,
 }

@@ -6,7 +6,8 @@ pub(super) enum Distribution {
     Ubuntu,
     Fedora,
     Arch,
-    /// Any other distribution, including Debian 12 and the Red Hat family, which have no current packages of their own.
+    /// Any other distribution. This includes Debian 12 and the Red Hat family, which do not package a current Docker
+    /// client and its plugins.
     Other,
 }
 

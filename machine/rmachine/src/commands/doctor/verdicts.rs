@@ -14,7 +14,7 @@ use serde::Serialize;
 use super::facts::{Answer, Facts, Kvm, MachineFacts, ProbeError, QEMU};
 
 const QEMU_FOR_CLUSTERS: (u32, u32) = (7, 2);
-/// The tolerated clock offset in seconds. It is more than an unsynchronized clock drifts in a day.
+/// The tolerated clock offset in seconds. An unsynchronised clock drifts less than this in a day.
 const MAX_CLOCK_OFFSET: i64 = 5;
 const GB: u64 = 1_000_000_000;
 const SYNCHRONIZE: &str = "synchronize this workstation's clock: `sudo timedatectl set-ntp true`";

@@ -96,7 +96,8 @@ pub(super) fn run(context: &Context, args: &Disk) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Refuses to build a disk that would get no config on its platform, since no user could log in to it.
+/// Refuses to build a disk that would get no config on its platform. Without a config, no user could log in to the
+/// machine.
 fn check_platform(args: &Disk) -> Result<(), Failure> {
     let Some(name) = args.platform.as_deref() else { return Ok(()) };
     let is_cloud = Platform::detect(&format!("ignition.platform.id={name}"), &Firmware::default()).is_some();

@@ -201,8 +201,8 @@ fn layers_at(reach: &Reach) -> Result<BTreeSet<String>, Failure> {
     Ok(layers.split_whitespace().map(str::to_owned).collect())
 }
 
-/// Returns the images to send to an engine. An image of another architecture is sent too, since the machine may emulate
-/// it, unless it would replace a native image of the same name.
+/// Returns the images to send to an engine. Images of another architecture are included, since the machine may be able
+/// to emulate that architecture. However, such an image is skipped if it would replace a native image of the same name.
 fn to_send(reach: &Reach, args: &Push, ids: &str, printer: &Printer) -> Vec<String> {
     let architecture = |line: &str| line.split_whitespace().nth(1).map(str::to_owned);
     // The transfer reports an engine that does not answer.

@@ -12,8 +12,8 @@ use super::progress::silent_for;
 use super::{Approve, inventory_file, now, update};
 use crate::commands::tools::only_cluster;
 
-/// The longest time in seconds that a machine waiting for approval is expected to stay silent: the interval at which it
-/// repeats its boot request, plus a margin.
+/// The longest expected gap, in seconds, between the boot requests of a machine that awaits approval. It is the
+/// machine's retry interval plus a margin.
 const TURN: u64 = 30;
 
 pub(super) fn approve(context: &Context, args: &Approve) -> Result<ExitCode, Failure> {

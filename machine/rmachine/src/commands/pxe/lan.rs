@@ -25,8 +25,8 @@ pub(super) struct Leases {
 }
 
 impl Leases {
-    /// Returns the subnet from which to lease addresses: the network in which the workstation has this address, with
-    /// the flags applied.
+    /// Returns the subnet from which to lease addresses. `address` is an address of the workstation, and selects the
+    /// network. The flags can override that network's range, gateway and name servers.
     pub(super) fn subnet(&self, address: Ipv4Addr) -> Result<Subnet, Failure> {
         let refused = |reason: String| Failure::new(reason).code(Failure::CHECK_FAILED);
         let mut subnet = Subnet::of_workstation(address).map_err(refused)?;

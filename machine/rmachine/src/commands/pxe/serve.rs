@@ -116,8 +116,8 @@ fn groups(args: &Serve) -> Result<Groups, Failure> {
     Ok(groups)
 }
 
-/// Returns the releases of the images that `--image` names. Without that flag, returns the default image, and the
-/// images for other architectures that the workstation already has.
+/// Returns the releases of the images that `--image` names. Without that flag, returns the default image, plus an image
+/// for each other architecture if the workstation already has one.
 fn releases(
     context: &Context,
     args: &Serve,

@@ -1,6 +1,7 @@
 //! `rmachine pxe try`: boots a QEMU machine that has only a network card, connected to the cluster's switch.
 //!
-//! It takes the same steps as real hardware. If no `pxe serve` runs, this command serves too.
+//! The machine boots in the same steps as real hardware. If `pxe serve` is not running, this command also runs the boot
+//! server.
 
 use std::fs::{self, File};
 use std::path::Path;

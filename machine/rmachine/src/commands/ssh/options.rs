@@ -1,6 +1,6 @@
-//! Parses OpenSSH's options between the machine's name and the command, which docker-machine passes on. Options that
-//! match this client's behaviour are accepted. Unsupported options are rejected by name, because ignoring them would
-//! change what the command does.
+//! Parses the OpenSSH options that appear between the machine's name and the command. docker-machine passes such
+//! options on to ssh. Options that match this client's behaviour are accepted. Unsupported options are rejected by
+//! name, because ignoring them would change what the command does.
 
 use std::net::{IpAddr, Ipv4Addr};
 
@@ -36,7 +36,8 @@ pub(crate) struct Tunnel {
 
 /// Flags without a value that change nothing here: compression, verbosity, no forwarding, address families.
 const ACCEPTED: &str = "Cqvxk46";
-/// The `-o` settings that are ignored, because they already apply or concern only the client's own files and timeouts.
+/// The `-o` settings that are ignored. Each is either in effect already, or concerns only the client's own files and
+/// timeouts.
 const SETTINGS: [&str; 14] = [
     "stricthostkeychecking",
     "userknownhostsfile",

@@ -80,7 +80,7 @@ fn flags<'a>(mut words: &'a [String], with_value: &[&str]) -> (Vec<(&'a str, &'a
     (flags, words)
 }
 
-/// Logs in to the machine that the arguments select by name, address or id, or by a unit that runs on it.
+/// Logs in to a machine. The arguments give the machine's name, address or id, or name a unit that runs on the machine.
 pub(super) fn run(context: &Context, cluster: &MachineName, words: &Words<'_>) -> Result<ExitCode, Failure> {
     let target = words.target;
     let kept = cluster::load(context, cluster)?;

@@ -20,8 +20,8 @@ use serde::Serialize;
 use super::Job;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long a request for the restart lock is repeated. It is longer than the time for which the server withholds the
-/// lock while it waits for units.
+/// How long to keep requesting the restart lock. The server withholds the lock while it waits for units, so this
+/// timeout is longer than the server's wait.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(600);
 /// The interval between requests. It is not shorter because each request makes the server read the whole cluster's
 /// state, while the server's machine is busy starting tasks.
@@ -59,7 +59,7 @@ impl Coordinator {
         if answers && !upgraded.endpoints.is_empty() { upgraded } else { self.clone() }
     }
 
-    /// Fails if the cluster has rejected the job's release because it failed there. With `--retry`, lifts the rejection
+    /// Fails if the cluster has rejected the job's release after a failed update. With `--retry`, lifts the rejection
     /// instead.
     pub(super) fn admit(&self, job: &Job<'_>) -> Result<(), Failure> {
         let answer = repeat(job, job.timeout(), || self.call(&Method::GET, "", &()))?;

@@ -90,7 +90,8 @@ impl Home {
         assert!(is_reached(), "{file}");
     }
 
-    /// Stops, starts, restarts and kills a machine, and checks that only its owner can read its secrets.
+    /// Stops, starts, restarts and kills a machine. Also checks that the machine's files with secrets are readable only
+    /// by their owner.
     fn exercise(&self, name: &str) {
         for (command, state) in
             [("stop", "Stopped"), ("start", "Running"), ("restart", "Running"), ("kill", "Stopped")]

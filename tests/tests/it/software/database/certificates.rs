@@ -72,7 +72,8 @@ fn listed(site: &Namespaces, column: &str) -> Result<Vec<String>> {
     Ok(rows.iter().filter_map(|row| row[column].as_str().map(str::to_owned)).collect())
 }
 
-/// Runs rmachine with a storage path in which the nodes are the cluster `site`, under its present CA.
+/// Runs rmachine with a temporary storage path. That path lists the nodes as the cluster `site`, and holds the
+/// cluster's current CA.
 fn rmachine(site: &Namespaces, line: &str) -> Result<String> {
     let store = tempfile::tempdir()?;
     let run = |line: &str| {

@@ -46,8 +46,8 @@ fn try_to_move_leader(site: &dyn Site, port: u16, node: &str) -> Result<()> {
     Ok(())
 }
 
-/// Returns an etcdctl command with the node's certificate, and without the machine's variables, which conflict with
-/// flags.
+/// Returns an etcdctl command that uses the node's certificate. The command clears the machine's environment variables,
+/// because they would conflict with its flags.
 fn etcdctl(endpoints: &str) -> String {
     let files = "--cacert ca.pem --cert cert.pem --key key.pem --dial-timeout 30s --command-timeout 30s";
     format!("cd /var/lib/fleet/tls && env -i PATH=\"$PATH\" etcdctl {files} --endpoints {endpoints}")

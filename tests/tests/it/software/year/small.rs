@@ -7,8 +7,9 @@ use system_tests::{busybox, eventually};
 use super::Workload;
 use crate::software::{Machines, NODES, Site as _, TIMEOUT};
 
-/// The script that deploys the workload, in which a client on each node fetches a secret from `web` and appends it to
-/// its volume. The image's registry is a closed port of the machine, so that nothing is pulled.
+/// The script that deploys the workload. A client on each node fetches a secret from `web`, and appends the secret to a
+/// file in the client's volume. The image's name points to a registry at a closed port of the machine, so that nothing
+/// is pulled.
 const DEPLOY: &str = "echo hunter2 | docker secret create password -
     docker network create -d overlay app
     create='docker service create -d --no-resolve-image --stop-grace-period 0s --restart-delay 1s --network app'

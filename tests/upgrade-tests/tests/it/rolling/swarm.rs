@@ -1,5 +1,5 @@
-//! Upgrades three managers with services, one after another. While the releases are mixed, a node of each release
-//! changes the role of a node that runs the other release.
+//! Upgrades three managers one after another, while they run services. While the releases are mixed, an old node
+//! changes the role of an upgraded node, and an upgraded node changes the role of an old node.
 
 use std::os::unix::fs::symlink;
 use std::path::Path;

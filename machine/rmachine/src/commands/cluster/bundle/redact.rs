@@ -1,4 +1,5 @@
-//! Removes text that matches a known pattern of secrets. A replacement never removes a quotation mark of JSON.
+//! Removes text that matches a known pattern of secrets. In JSON, the quotation marks around strings are always
+//! preserved.
 
 use std::sync::LazyLock;
 
@@ -17,7 +18,8 @@ const PATTERNS: [&str; 8] = [
     r#"(?im)^([^"\n]*command line(?::| parameters) ).*"#,
     r#"(?i)((?:password|passwd|secret|token|credential|[_-]key)[a-z_-]*(?:=|\\?": ?\\?"))[^\s"\\]+"#,
 ];
-/// The pattern of a quoted secret, as in `password="two words"`, in a log or inside a string of JSON.
+/// The pattern of a quoted secret, such as `password="two words"`. It matches both in a log and inside a JSON string,
+/// where the quotes are escaped.
 const QUOTED: &str =
     r#"(?i)((?:password|passwd|secret|token|credential|[_-]key)[a-z_-]*=\\?")[^"\\\n,][^"\\\n]*"#;
 

@@ -17,8 +17,8 @@ mod workstations;
 
 use rig::Cloud;
 
-/// A user-data script that runs once rmachine is waiting for it, and then kills rmachine's ssh session as a restart of
-/// sshd would.
+/// A user-data script that blocks until rmachine is waiting for it. The script then kills rmachine's ssh session, as a
+/// restart of sshd would.
 const USER_DATA: &str = r#"until test -e /run/waited-for; do sleep 0.1; done
 kill $(ps -o pid= --ppid $(ps -o pid= --ppid $(cat /run/sshd.pid) | xargs | tr ' ' ,))
 test -e /opt/rmachine || touch /run/was-first
@@ -116,7 +116,7 @@ fn a_new_address_is_followed(cloud: &Cloud, name: &str) {
     assert!(!cloud.ok("rmachine ls").contains("its address has changed"));
 }
 
-/// Checks that `b` can be adopted again by a host name that only the workstation's `/etc/hosts` contains.
+/// Checks that `b` can be adopted again using a host name. The name is defined only in the workstation's `/etc/hosts`.
 fn a_host_is_reached_by_name(cloud: &Cloud) {
     let hosts = cloud.path("hosts");
     std::fs::write(&hosts, format!("{} box.example\n", cloud.ok("rmachine ip b"))).unwrap();

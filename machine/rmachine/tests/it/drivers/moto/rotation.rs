@@ -5,7 +5,8 @@ use super::rig::Cloud;
 
 pub(super) const ALL_PORTS: &str = "22 2376 2379 49153";
 
-/// Returns the ports of a machine that accept the keys in a storage path. The clients do not verify the server.
+/// Tries the keys from the storage path `path` on a machine's ports, and returns the ports that accept them. The
+/// clients do not verify the server.
 pub(super) fn open_ports(cloud: &Cloud, path: &str, machine: &str) -> String {
     cloud.ok(&format!(
         r#"host=$(rmachine ip {machine}); cd {path}

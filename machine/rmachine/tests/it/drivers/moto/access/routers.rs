@@ -35,8 +35,8 @@ fn check_engine() {
     }
 }
 
-/// Checks that the table lists the routes of each router that is written as a `match` on the method and the path
-/// segments.
+/// Checks that the table lists the routes of the `match`-based routers. Those routers match on a request's method and
+/// path segments.
 fn check_arms() {
     for (api, base, file) in [
         (Api::Docker, "", "fleetd/swarm/swarm-control/src/api/mod.rs"),
