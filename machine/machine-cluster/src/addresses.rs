@@ -13,8 +13,8 @@ use machine_types::MachineName;
 use crate::kv::{Kv, eventually};
 
 const TIMEOUT: Duration = Duration::from_secs(30);
-/// How long to wait after an address has a holder, to see whether a second manager claims it too. If managers cannot
-/// reach each other, their competing claims appear within this time of the first claim.
+/// How long to wait for a competing claim once a manager holds an address. If managers cannot reach each other, their
+/// competing claims appear within this time of the first claim.
 const RIVAL_DELAY: Duration = Duration::from_secs(1);
 
 /// Returns the floating addresses that the `chosen` machines report. It needs no quorum.

@@ -26,8 +26,8 @@ const REVOKED: &str = "/_coreos.com/fleet/join/revoked/";
 const REMEMBERED: &str = "revoked-certificates.json";
 /// The timeout for reading the record. `status` must not wait long for a member that has just failed.
 const READ_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(8);
-/// How long before a certificate's expiry `status` starts to warn, at most. A short-lived certificate gets a warning
-/// only in the last third of its lifetime.
+/// How early `status` warns that a certificate will expire. For a short-lived certificate, the warning is limited to
+/// the last third of its lifetime.
 const NOTICE: Duration = Duration::days(30);
 
 /// One certificate, stored under its serial number.
@@ -122,8 +122,8 @@ impl<'a> Applications<'a> {
         Ok(listed)
     }
 
-    /// Records a certificate, and denies workers access to its key prefix. A renewal, whose prefix already has an
-    /// unrevoked certificate, leaves the workers' access unchanged.
+    /// Records a certificate, and denies workers access to its key prefix. If the prefix already has an unrevoked
+    /// certificate, this is a renewal, and the workers' access stays unchanged.
     pub fn add(&self, record: &Record) -> Result<(), Failure> {
         if !self
             .list()?

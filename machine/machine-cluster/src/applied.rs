@@ -1,5 +1,5 @@
-//! The digests with which `rmachine apply` detects changes to settings that a cluster cannot report. The digests are
-//! computed from secrets too, so they are stored in kv where only administrators can read them.
+//! Stores digests of the settings that a cluster cannot report, so that `rmachine apply` can detect changes to them.
+//! The digests also cover secrets, so they are stored in a part of kv that only administrators can read.
 
 use std::collections::BTreeMap;
 

@@ -1,9 +1,10 @@
 //! Updates the workstation after `docker node demote` or `docker swarm ca --rotate` has changed a cluster outside
 //! rmachine.
 //!
-//! A new CA is copied over ssh, with pinned host keys. More than half of the cluster's machines must have the new CA,
-//! so that a former manager cannot substitute a CA of its own. A recovery instead trusts the one machine that the user
-//! names. A signature by the old key would prove nothing, because a former manager has that key.
+//! A new CA is copied over ssh, with pinned host keys. It is accepted only if more than half of the cluster's machines
+//! have it, so that a former manager cannot substitute a CA of its own. Checking that the old CA signed the new CA
+//! would prove nothing, because a former manager has the old CA's key. A recovery needs no majority: it trusts the one
+//! machine that the user names.
 //!
 //! A host counts towards the majority only while its certificate names the machine that rmachine created there.
 //! Otherwise the host has since joined another cluster. The replaced CA stays in the `keyring`.

@@ -1,4 +1,5 @@
-//! The record of a cluster in the storage path, and its machines. `machine_core::cluster` decides what is in it.
+//! Manages a cluster's record in the storage path, and loads the cluster's machines. `machine_core::cluster` decides
+//! what the record contains.
 
 use std::net::Ipv4Addr;
 use std::path::PathBuf;

@@ -53,8 +53,8 @@ impl From<ConnectError> for Failure {
 }
 
 impl Connection {
-    /// Connects with this workstation's certificate. `limit` is scaled by `--timeout` and capped at `LONGEST_TIMEOUT`.
-    /// The result is the timeout for connecting and for each later call.
+    /// Connects with this workstation's certificate. `limit` is the timeout for connecting and for each later call. It
+    /// is first scaled by `--timeout` and capped at `LONGEST_TIMEOUT`.
     pub(crate) fn open(context: &Context, name: &MachineName, limit: Duration) -> Result<Self, ConnectError> {
         let unusable = |failure: Failure| ConnectError::NoAnswer(failure.message);
         let tls = kv::tls(&context.store.cluster(name)).map_err(unusable)?;

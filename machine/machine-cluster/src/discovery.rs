@@ -59,8 +59,8 @@ pub fn entries(source: &Source) -> Result<Vec<String>, Failure> {
     runtime()?.block_on(source.entries()).map_err(|error| Failure::new(chain(&error)))
 }
 
-/// Returns whether a discovery URL can be queried. An empty URL cannot, nor can a `token://ID` without a service, which
-/// only names a cluster.
+/// Returns whether a discovery URL can be queried. Returns false for an empty URL. Also returns false for `token://ID`
+/// if this storage path has no discovery service, because the token then merely names a cluster.
 pub fn is_served(context: &Context, url: &str) -> bool {
     let is_bare_token = url.strip_prefix("token://").is_some_and(|id| !id.is_empty() && !id.contains('/'));
     !url.is_empty() && (!is_bare_token || own_service(context).is_some())

@@ -1,4 +1,5 @@
-//! Keeps the ports of a routed cluster open between its members only, where drivers manage a firewall.
+//! Manages a routed cluster's firewalls, so that the ports between members stay closed to other hosts. This applies
+//! only to machines whose driver manages a firewall.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
@@ -23,8 +24,8 @@ use crate::{cluster, moved};
 /// for minutes.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(600);
 
-/// Opens the firewalls for a machine that was just added to the cluster's record. Only a failure of its own firewall is
-/// an error.
+/// Opens the firewalls for a machine that was just added to the cluster's record. A failed update is an error only if
+/// it concerns that machine's own firewall.
 pub(crate) fn join(context: &Context, machine: &Machine, printer: &Printer) -> Result<(), Failure> {
     let Some(name) = &machine.record.host_options.cluster else { return Ok(()) };
     let record = cluster::load(context, name)?;
@@ -118,8 +119,8 @@ pub(crate) fn by_shared_firewall<'a>(
     groups.into_values().collect()
 }
 
-/// Returns the machine through which a shared firewall is updated. That machine should be reachable, since it reports
-/// the workstation's address.
+/// Returns the machine through which a shared firewall is updated. A reachable machine is preferred, because the
+/// workstation learns its own address from that machine.
 fn representative<'a>(group: &[&'a Machine], joining: Option<&MachineName>) -> &'a Machine {
     let answers = |machine: &Machine| moved::connect(machine, ENGINE_PORT).is_ok();
     let joining = group.iter().find(|machine| Some(&machine.record.name) == joining);
@@ -127,7 +128,7 @@ fn representative<'a>(group: &[&'a Machine], joining: Option<&MachineName>) -> &
 }
 
 /// Returns the source addresses that `machine` sees on the members' packets. Behind NAT, a packet to a private address
-/// comes from the sender's private address, and a packet to a public address comes from its public address.
+/// comes from the sender's private address, and a packet to a public address comes from the sender's public address.
 fn sources(cluster: &Cluster, machine: &Machine, members: &[Machine]) -> Vec<IpAddr> {
     let own = cluster.members.get(&machine.record.name).map(|member| member.address.to_string());
     let is_private = own == machine.driver.private_address();

@@ -34,8 +34,8 @@ pub fn confine_workers(context: &Context, cluster: &MachineName) {
     }
 }
 
-/// Returns a warning for each access that workers still have, with the command that closes it. `member` is a machine
-/// whose kv serves.
+/// Returns a warning for each kind of access that hardening would take from workers. Each warning names the command to
+/// run. `member` must be a machine whose store member is serving.
 pub fn warnings(context: &Context, cluster: &MachineName, member: &MachineName) -> Vec<String> {
     if !keys::is_administrator(&context.store.cluster(cluster)) {
         return Vec::new();

@@ -57,8 +57,9 @@ impl Reports {
         reports
     }
 
-    /// Adds the problems that the engines of running machines report. Also adds the health reports of workers that
-    /// joined by themselves, whose fleetd can be reached only through the fleet. The store must have a leader.
+    /// Adds the problems reported by the engine of each running machine. Also adds the health reports of workers that
+    /// joined by themselves. The fleetd of such a worker can be reached only through the fleet. The store must have a
+    /// leader.
     pub fn add_indirect(
         &mut self,
         context: &Context,

@@ -1,6 +1,6 @@
-//! Implements `rmachine cluster join`, which makes a running machine a member. The machine receives over ssh the
-//! settings that machines on a switch get in their Ignition config. New machines of a routed cluster join in the same
-//! way.
+//! Implements `rmachine cluster join`, which makes a running machine a member. The machine receives its cluster
+//! settings over ssh. They are the same settings that machines on a switch get in their Ignition config. New machines
+//! of a routed cluster join in the same way.
 
 use std::net::Ipv4Addr;
 use std::time::Duration;
@@ -27,8 +27,8 @@ use crate::{cluster, daemons, firewall, keys, kubernetes, moved, roles, switch, 
 /// How long a machine waits for its turn to join. The store accepts one learner at a time, so machines queue.
 const QUEUE_TIMEOUT: Duration = Duration::from_secs(1800);
 
-/// A function, provided by the program, that starts a machine and its background processes and waits for its engine up
-/// to a timeout.
+/// A callback that starts a machine and its background processes. It then waits for the machine's engine, for at most
+/// the given duration. The program provides this callback.
 pub type Start = fn(&Context, &mut Machine, &dyn Observer, Duration) -> Result<(), Failure>;
 
 /// The options with which a machine joins a cluster.
@@ -113,7 +113,8 @@ pub fn join_new(
     join_new_with(context, cluster, machine, Terms::new(address, None), is_node, printer, start)
 }
 
-/// Adds a machine that `create` has just started to a routed cluster, which is created if need be.
+/// Adds a new machine to a routed cluster, just after `create` has started the machine. Creates the cluster if it does
+/// not exist.
 pub fn join_new_with(
     context: &Context,
     cluster: &MachineName,

@@ -102,8 +102,8 @@ impl Keyring {
     }
 }
 
-/// Archives the current CA of a cluster's directory as a former CA. The caller is about to replace it, and holds the
-/// lock of the keys.
+/// Archives the current CA in a cluster's directory as a former CA. Call this before replacing the CA, while holding
+/// the lock on the cluster's keys.
 pub(crate) fn retire(directory: &Path) -> Result<(), Failure> {
     let key = directory.join("ca-key.pem");
     if !machine_store::is_there(&key)? {
@@ -126,8 +126,8 @@ pub(crate) fn keep(directory: &Path, ca: &Pair) -> Result<(), Failure> {
     Ok(machine_store::write_atomic(&file, format!("{}\n{}", ca.cert.trim_end(), ca.key).as_bytes(), 0o600)?)
 }
 
-/// Removes a cluster's directory except for its former CAs, which a new cluster of that name needs to restore older
-/// backups.
+/// Removes a cluster's directory, but keeps its former CAs. Without them, a new cluster of the same name could not
+/// restore older backups.
 pub(crate) fn remove_all_but_former(directory: &Path) -> Result<(), Failure> {
     let former = directory.join(FORMER);
     let remove = || {

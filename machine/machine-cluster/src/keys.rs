@@ -1,5 +1,5 @@
-//! A cluster's CA, and the certificates that it signs for the workstation and for each member. They are issued by
-//! `fleet-join`, as when a manager admits a machine.
+//! A cluster's CA, and the certificates that it signs for the workstation and for each member. The `fleet-join` crate
+//! issues the certificates, as it does when a manager admits a machine.
 
 use std::net::Ipv4Addr;
 use std::path::Path;
@@ -111,9 +111,9 @@ pub(crate) fn renew_client(dir: &Path) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Returns the names for a machine's cluster certificate. No two members may have a name in common. So unlike the
-/// engine's certificate, this certificate omits wildcards and the address that QEMU's user network gives to every
-/// machine.
+/// Returns the names for a machine's cluster certificate. Apart from the loopback names, no two members may share a
+/// name. The list therefore omits wildcards, and also the address that QEMU's user network gives to every machine. The
+/// engine's certificate does not omit them.
 pub(crate) fn member_names(machine: &Machine, address: Ipv4Addr) -> Vec<String> {
     let host_name = machine.record.name.host_name();
     let own = [host_name.as_str(), "localhost", "127.0.0.1", "::1", &address.to_string()];

@@ -235,8 +235,8 @@ impl Kv {
         }
     }
 
-    /// Returns a message for each swarm replica that has left volume data behind or is waiting for its data, together
-    /// with whether the replica is waiting. Older managers report no messages.
+    /// Returns a message for each swarm replica that has left volume data behind or is waiting for its data. The flag
+    /// beside each message is true if the replica is waiting. Older managers report no messages.
     pub fn volume_notes(&self) -> Result<Vec<(String, bool)>, Failure> {
         let answer = match self.call_fleet(Request::get("/volumes")) {
             Err(RequestError::Unknown { .. }) => Value::Null,
@@ -300,7 +300,7 @@ impl Kv {
         }
     }
 
-    /// Records that all machines have this build of an image, for the next deploy of its tag.
+    /// Records that all machines have this build of an image. The record is used when the image's tag is next deployed.
     pub fn record_build(&self, image: &str, architecture: &str, id: &str) -> Result<(), Failure> {
         let build = json!({ "image": image, "architecture": architecture, "id": id });
         match self.call_fleet(Request::new(Method::PUT, "/images").with_body(build.to_string())) {

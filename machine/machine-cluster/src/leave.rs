@@ -112,8 +112,8 @@ pub fn drain(context: &Context, cluster: &MachineName, name: &MachineName) -> Re
     units_moved.and(wait_for_tasks(context, &kv, id))
 }
 
-/// Waits until a machine's swarm tasks have moved. Tasks move in their service's update order, so this waits for as
-/// long as they keep leaving.
+/// Waits until a machine's swarm tasks have moved. Tasks move in their service's update order, which can take long, so
+/// the timeout restarts whenever a task leaves the machine.
 fn wait_for_tasks(context: &Context, kv: &Kv, id: Uuid) -> Result<(), Failure> {
     let mut remaining = kv.tasks_on(id)?.len();
     while remaining > 0 {

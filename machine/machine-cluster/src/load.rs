@@ -8,8 +8,8 @@ use std::time::Duration;
 use machine_control::failure::Failure;
 
 const VARIABLE: &str = "RMACHINE_OVERLOADED";
-/// The number of other threads per CPU above which the workstation is overloaded. An emulated member then gets little
-/// more CPU time than it needs while idle.
+/// The overload threshold, in runnable threads per CPU, not counting the calling thread. Above this load, an emulated
+/// member gets barely more CPU time than it needs when idle.
 const THREADS_PER_CPU: usize = 3;
 const SAMPLES: usize = 10;
 const INTERVAL: Duration = Duration::from_millis(100);

@@ -38,8 +38,8 @@ const HEARTBEAT_MS: u32 = 300;
 /// The kv heartbeat interval for machines that compete for CPUs. With the normal interval, a slow response could exceed
 /// the election timeout and count as lost.
 ///
-/// Do not raise this value. kv's shortest lease grows with it, and in an outage the lease of fleet's scheduler would
-/// then outlast the machines' leases.
+/// Do not raise this value. A longer interval raises kv's minimum lease duration. In an outage, the lease of fleet's
+/// scheduler would then outlast the machines' leases.
 const CROWDED_HEARTBEAT_MS: u32 = 500;
 /// The time allowed from the start of a machine's engine until its kv votes.
 pub(crate) const JOIN_TIMEOUT: Duration = Duration::from_secs(180);
@@ -48,7 +48,8 @@ const SETTLE_TIMEOUT: Duration = Duration::from_secs(30);
 /// The timeout for querying whether another machine of the cluster runs.
 const STATE_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Announces a machine that has not booted yet to the other members, and writes the cluster's part of its boot config.
+/// Announces a machine to the other members before it boots, and writes the cluster's part of the machine's boot
+/// config.
 pub fn register(context: &Context, plan: &Plan, machine: &Machine, printer: &Printer) -> Result<(), Failure> {
     let address = announce(context, plan, machine, printer)?;
     let ca = keys::authority_pair(context, &plan.name)?;
@@ -178,8 +179,8 @@ fn member_config(
     }))
 }
 
-/// Removes the machine's former member from the store, and adds a new member for a manager. etcd allows one learner at
-/// a time, so this waits for other machines that are joining.
+/// Removes the machine's former member from the store. If the machine is to be a manager, also adds a new member for
+/// it. etcd allows one learner at a time, so this waits for other machines that are joining.
 fn replace_store_member(
     context: &Context,
     cluster: &MachineName,

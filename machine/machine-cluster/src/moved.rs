@@ -50,8 +50,8 @@ pub fn certify(context: &Context, machine: &mut Machine) -> Result<(), Failure> 
     renewed
 }
 
-/// Renews a machine's certificate if the machine's address has changed. The caller must just have read the machine's
-/// state.
+/// Renews a machine's certificate if the machine's address has changed. The caller must query the machine's state
+/// immediately before this call.
 pub fn follow(context: &Context, machine: &Machine) -> Result<(), Failure> {
     if !has_moved(machine) {
         return Ok(());
@@ -143,7 +143,8 @@ fn drops_packets(machine: &Machine) -> bool {
         && [FLEET_PORT, KV_PORT].into_iter().any(|port| is_dropped(connect(machine, port)))
 }
 
-/// Returns advice for a cluster without a majority. A computer that does not answer may be off, or at another address.
+/// Returns advice for a cluster without a majority. The advice takes into account that an unresponsive computer may be
+/// off or may have a new address.
 pub fn advice(context: &Context, quorum: &Quorum) -> String {
     let silent = quorum.silent();
     if quorum.survivor().is_none()

@@ -1,4 +1,5 @@
-//! Decides which machines of a `create` bootstrap their cluster and which join it. `member` applies the plan.
+//! Plans a `create` command: decides which of the new machines bootstrap the cluster and which join it. The `member`
+//! module applies the plan.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
@@ -90,8 +91,8 @@ impl Plan {
     }
 }
 
-/// Returns the store's state if the cluster has members besides these machines, or `None` if it has none. Fails if
-/// those members have no quorum to admit more.
+/// Returns the store's state, or `None` if the cluster has no members other than `names`. Fails if the other members
+/// have no quorum, because they then cannot admit new members.
 pub fn majority(
     context: &Context,
     cluster: &Cluster,
@@ -199,8 +200,8 @@ pub fn decide_with_workers(
     })
 }
 
-/// Removes the machines that this command failed to create from the cluster. Also removes the cluster if this command
-/// created it and no member is left.
+/// Cleans up after a failed `create`: each machine that was not created is removed from the cluster. Also removes the
+/// cluster if this command created it and no member is left.
 pub fn withdraw(context: &Context, plan: &Plan) {
     let missing = plan.entries.keys().filter(|name| !context.store.exists(name));
     for name in missing {
@@ -218,8 +219,8 @@ pub fn withdraw(context: &Context, plan: &Plan) {
     }
 }
 
-/// Removes the initial members whose creation failed and is not being repeated, so that the cluster does not wait for
-/// them.
+/// Removes the initial members whose creation failed, so that the cluster does not wait for them. A member stays if it
+/// is being created again.
 fn forget_failed_members(context: &Context, cluster: &mut Cluster, names: &[MachineName]) {
     if !cluster.is_bootstrapped() {
         cluster.members.retain(|name, _| {

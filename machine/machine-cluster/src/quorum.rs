@@ -37,9 +37,9 @@ impl Observation {
         voters.map(|(name, status)| (name, status.revision)).max_by_key(|(_, revision)| *revision)
     }
 
-    /// Returns the id of the leader, if that member and a majority of the members agree that it leads. Neither report
-    /// is enough alone: followers keep naming a dead leader until the next election, and a partitioned leader keeps
-    /// naming itself. The `unobserved` members are assumed to agree.
+    /// Returns the leader's id. A member counts as the leader if it claims to lead and a majority of the voters agrees.
+    /// Neither condition is enough alone: followers keep naming a dead leader until the next election, and a
+    /// partitioned leader keeps naming itself. The `unobserved` members are assumed to agree.
     pub fn leader(&self) -> Option<u64> {
         let is_voter = |id| self.members.iter().any(|member| member.id == id && !member.is_learner);
         let votes = |id| self.statuses.values().filter(|it| it.leader == id && is_voter(it.id)).count();
@@ -93,8 +93,10 @@ pub fn observe_through(kv: &Kv, record: &Cluster) -> Result<Observation, Failure
     Ok(Observation { quorum: Quorum { cluster: record.name.clone(), voters }, members, statuses, unobserved })
 }
 
-/// Returns whether the workstation cannot query a member. That applies to a machine that is recorded as a worker but
-/// has since been promoted, and to a manager added by `docker swarm join`, which serves everything on one port.
+/// Returns true if the workstation has no way to query a member. This happens in two cases:
+///
+/// - The member's machine is recorded as a worker, but has since been promoted.
+/// - The member was added by `docker swarm join`, and so serves everything on one port.
 fn is_unobserved(record: &Cluster, member: &KvMember) -> bool {
     match machine_of(record, member) {
         Some(machine) => record.members[&machine].worker,
@@ -129,10 +131,12 @@ pub fn no_majority(quorum: &Quorum) -> Failure {
     Failure::new(quorum.to_string()).hint(quorum.advice())
 }
 
-/// Applies `work`, which stops a machine for a while, to each machine. If a cluster's store can spare each single
-/// machine, its machines are handled one at a time. Otherwise they are handled in parallel, and the user is asked
-/// first if that would cost the other members their majority. Returns once every member that was serving before is
-/// serving again, so that the next command can stop another member.
+/// Applies `work` to each machine. `work` is an operation that stops the machine for a while.
+///
+/// If a cluster keeps its majority whichever single machine stops, its machines are handled one at a time. Otherwise
+/// they are handled in parallel. If the remaining members would then lose their majority, the user must confirm first.
+///
+/// Returns once all previously serving members serve again, so that the next command can stop another member.
 pub fn in_turns(
     context: &Context,
     names: &[MachineName],
@@ -218,7 +222,8 @@ fn confirm_loss_of_majority(
     confirm::or_refuse(answer, Failure::new(what).hint(hint))
 }
 
-/// Groups the machines by the cluster in whose store they may be members. All other machines are grouped under `None`.
+/// Groups the machines by cluster. A machine is grouped under `None` if it has no cluster record or is its cluster's
+/// only member.
 fn by_cluster(
     context: &Context,
     names: &[MachineName],

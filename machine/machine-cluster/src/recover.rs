@@ -31,14 +31,14 @@ use crate::{authority, cluster, detached, kubernetes, moved, roles, users};
 const ANSWER: Duration = Duration::from_secs(30);
 /// The file in the cluster's directory that holds the store's data from the last recovery.
 const COPY: &str = "recovery.db";
-/// The amount added to the revision. It exceeds the number of revisions by which any client can be ahead of the
-/// recovered data.
+/// The amount by which a recovery raises the store's revision. Clients may have seen newer revisions than the recovered
+/// data has, and this amount is large enough to overtake them all.
 pub(crate) const REVISION_BUMP: u64 = kv_api::restored::REVISION_BUMP.unsigned_abs();
 /// The command that tests whether an earlier recovery was interrupted after it had stopped the store and moved its data
 /// aside.
 const IS_SET_ASIDE: &str = "test -d /var/lib/kv-recovery/old";
-/// The command that moves the old store aside until the new store serves. Data from an earlier attempt can be
-/// discarded.
+/// The command that stops the old store and moves its data aside until the new store serves. If an earlier attempt has
+/// already moved the old data, the command deletes that attempt's new data instead.
 pub(crate) const SET_ASIDE: &str = "systemctl stop kv.service && mkdir -p /var/lib/kv && if test -d /var/lib/kv-recovery/old; then rm -rf /var/lib/kv; \
     else mv /var/lib/kv /var/lib/kv-recovery/old; fi";
 pub(crate) const SNAPSHOT: &str = "/var/lib/kv-recovery/snapshot.db";
@@ -178,8 +178,9 @@ fn restart(
     Ok(())
 }
 
-/// Returns the command that makes kvd start from [`SNAPSHOT`]. Clients may have seen later revisions: raising the
-/// revision ends their watches, so that they read again.
+/// Returns the command that makes kvd start from [`SNAPSHOT`] and raise its revision by `bump`. Clients may have seen
+/// revisions that are newer than the snapshot. Raising the revision ends their watches, so that they read their keys
+/// again.
 pub(crate) fn begin_with_snapshot(bump: u64) -> String {
     format!(
         "sed -i -e /^ETCD_INITIAL_SNAPSHOT=/d -e /^ETCD_BUMP_REVISION=/d /etc/kv.env && \

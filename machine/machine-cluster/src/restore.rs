@@ -36,7 +36,8 @@ const COPY: &str = "before-restore.db";
 /// The file that holds the replaced data while a restore is unfinished. That data cannot go into [`COPY`] yet, because
 /// [`COPY`] may be the backup that is being restored, and the restore may have to be repeated.
 const NEW_COPY: &str = "restoring.db";
-/// The file with the data that a repeated restore replaced. The cluster may have been used since the first attempt.
+/// The file in which the store's current data is saved before a restore is retried. This copy is needed because the
+/// cluster may have been used since the first attempt.
 const RETRY_COPY: &str = "before-retry.db";
 /// The file with the [`Admissions`] before the restore. It exists while a restore is unfinished.
 const PENDING: &str = "restoring.json";
@@ -121,8 +122,8 @@ pub fn restore_fetched(
     Ok(ExitCode::SUCCESS)
 }
 
-/// Returns the machines that run a store member, according to the store's member list, or to the cluster's record if no
-/// member responds.
+/// Returns the machines that run a store member, according to the store's member list. If no member responds, uses the
+/// cluster's record instead.
 fn members(
     record: &Cluster,
     observation: &Observation,

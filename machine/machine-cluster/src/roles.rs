@@ -1,4 +1,5 @@
-//! Finds out which machines are workers. The cluster's record does not say, because `docker node` changes roles without it.
+//! Finds out which machines are workers. The cluster's record is not reliable for this, because `docker node` changes
+//! roles without updating the record.
 
 use std::time::Duration;
 
@@ -13,7 +14,7 @@ use crate::connection::{self, Connection};
 use crate::daemons::run_as_root;
 use crate::kv::{Kv, KvMember};
 
-/// The file in a machine's directory that holds the role in which it last joined or left a cluster.
+/// The file in a machine's directory that records the machine's role when it last joined or left a cluster.
 const LAST_ROLE: &str = "last-role";
 const STATE_TIMEOUT: Duration = Duration::from_secs(3);
 /// The command that tests whether a machine is a worker: it has no kv data, `kv.service` is disabled and
@@ -22,15 +23,15 @@ const STATE_TIMEOUT: Duration = Duration::from_secs(3);
 const IS_WORKER: &str =
     "test ! -e /var/lib/kv && ! systemctl is-enabled kv.service && systemctl is-enabled fleet.service";
 
-/// Returns whether a machine is a manager, according to kv's member list, or to the record if no member responded. A
-/// member matches by its name as well as by its peer URL, because the URL can be changed.
+/// Returns whether a machine is a manager, according to kv's member list. If no member responded, uses the cluster's
+/// record instead. A listed member matches the machine by either name or peer URL, because the URL can be changed.
 pub fn is_manager(name: &MachineName, member: &Member, listed: &[KvMember]) -> bool {
     let is_its = |it: &KvMember| it.name == name.as_str() || it.peer_urls.contains(&member.peer_url());
     !member.worker && (listed.is_empty() || listed.iter().any(is_its))
 }
 
-/// Returns whether a machine is a manager, like [`is_manager`], except that a machine that has taken over a manager's
-/// address does not inherit that manager's role.
+/// Returns whether a machine is a manager. Unlike [`is_manager`], this does not count a machine that has merely taken
+/// over a manager's address.
 pub fn is_manager_in(record: &Cluster, name: &MachineName, listed: &[KvMember]) -> bool {
     let Some(member) = record.members.get(name) else { return false };
     let is_anothers = |it: &KvMember| {
@@ -44,8 +45,8 @@ pub fn is_manager_in(record: &Cluster, name: &MachineName, listed: &[KvMember]) 
     (listed.is_empty() || !possible.is_empty()) && is_manager(name, member, &possible)
 }
 
-/// Returns the managers that respond and that the store's own member list confirms. Keys are exchanged only with these
-/// machines, since a worker can claim anything.
+/// Returns the managers that respond and appear in the store's own member list. Keys are exchanged only with these
+/// machines, since a worker could lie about its role.
 pub(crate) fn confirmed_managers(context: &Context, cluster: &MachineName) -> Result<Vec<Machine>, Failure> {
     let store = Connection::open(context, cluster, connection::TIMEOUT)?;
     let listed = store.call(async |client| swarm_node::cluster::Cluster(client.clone()).managers().await)?;

@@ -60,7 +60,8 @@ impl PeerAddress {
 }
 
 /// Returns the `--cluster-address` to use. By default, machines use the cluster's private network, unless the cluster
-/// began with other addresses. Fails for a machine outside that network, which could not reach the members.
+/// began with other addresses. Fails if the members use that network and the machine is outside it, because the machine
+/// could not reach them.
 pub fn address_in(
     context: &Context,
     cluster: &Cluster,

@@ -1,5 +1,5 @@
 //! A cluster's Ethernet switch: a detached rmachine process that runs as long as machines are connected to it. Machines
-//! outside clusters may share a switch too, whose cluster is `None` here.
+//! outside clusters may share a switch too. For that switch, the cluster argument in this module is `None`.
 
 use std::fs::File;
 use std::io::Write as _;
@@ -88,7 +88,8 @@ pub fn ensure(context: &Context, cluster: Option<&MachineName>) -> Result<(), Fa
     Ok(())
 }
 
-/// Stops the switches whose last machine was removed. A switch that is missed exits by itself after [`IDLE`].
+/// Stops the switches whose last machine was removed. If this function misses an unused switch, the switch exits by
+/// itself after [`IDLE`].
 pub fn end_unused(context: &Context) {
     let clusters = cluster::readable(context, |_| {});
     for cluster in clusters.iter().map(|it| Some(&it.name)).chain([None]) {

@@ -1,8 +1,8 @@
 //! The lock that lets one workstation at a time upgrade, restore or change the members of a routed cluster.
 //!
-//! The lock is a key in the store that names its holder, under a lease that a thread renews. A command that repairs a
-//! cluster without a quorum begins without the lock, and the thread takes the lock as soon as the store serves. If the
-//! thread then finds another holder, the command is interrupted as if by Ctrl-C.
+//! The lock is a key in the store, and its value names the holder. A background thread renews the key's lease. If the
+//! cluster has no quorum, a repair command begins without the lock, and the thread takes the lock as soon as the store
+//! serves. If the thread then finds another holder, the command is interrupted as if by Ctrl-C.
 //!
 //! A restore replaces the store together with the lock. The holder notices the store's new id and writes the key again.
 //! Waiting commands pause meanwhile.
@@ -30,8 +30,8 @@ use crate::connection::{ConnectError, Connection, TIMEOUT};
 use crate::{kv, moved, roster, users};
 
 const KEY: &str = "/_rmachine/cluster/lock";
-/// The local lock file in a cluster's directory. It records the lease, so that the command after a killed command need
-/// not wait for that lease to expire.
+/// The local lock file in a cluster's directory. It records the lock's lease. If a command is killed, the next command
+/// therefore need not wait for that lease to expire.
 const FILE: &str = "turn.lock";
 const TTL: Duration = Duration::from_secs(60);
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(5);

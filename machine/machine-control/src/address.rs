@@ -34,8 +34,8 @@ pub(crate) fn remember(machine: &Machine) {
     }
 }
 
-/// Returns whether the machine's last known address is missing from the engine's certificate. This applies only if a
-/// provider or a router chooses the address.
+/// Returns whether the machine's last known address is missing from the engine's certificate. Always returns false
+/// unless a provider or a router chooses the address.
 pub fn has_moved(machine: &Machine) -> bool {
     let read = |file: &str| std::fs::read_to_string(machine.place.dir.join(file)).unwrap_or_default();
     let lacks = |address| {

@@ -61,7 +61,7 @@ impl Context {
         }
     }
 
-    /// Returns the cancellation flag. From its first use on, Ctrl-C sets it instead of ending the program.
+    /// Returns the cancellation flag. After the first call, Ctrl-C sets the flag instead of ending the program.
     pub fn cancel(&self) -> &Cancel {
         self.cancel.get_or_init(|| {
             let cancel = Cancel::default();
@@ -98,8 +98,8 @@ fn store_path(given: Option<PathBuf>) -> Result<PathBuf, Failure> {
         })
 }
 
-/// Returns the default storage directory. It depends on the program's name, because callers of `docker-machine`, such
-/// as GitLab's runner, look in that program's directory.
+/// Returns the default storage directory. If the program runs under the name `docker-machine`, this is
+/// `.docker/machine`, because callers such as GitLab's runner look there.
 fn default_directory(program: Option<OsString>) -> &'static str {
     if is_docker_machine(program) { ".docker/machine" } else { ".rmachine" }
 }

@@ -31,7 +31,8 @@ pub fn take_out(config: &Config) -> Result<(Config, Map<String, Value>), Failure
 /// Returns the user's config in the form that is merged over the machine's config.
 ///
 /// The user's config may still supply a `daemon.json` at boot, for example through a config that it fetches. In that
-/// case the result also has a file with the machine's own `settings`, so that the machine can merge the two itself.
+/// case the result also has a file with the machine's own `settings`, so that the machine can merge those settings with
+/// the user's `daemon.json`.
 pub(crate) fn overlay(config: &Config, settings: &str) -> Result<Config, Failure> {
     let (mut rest, _) = take_out(config)?;
     if !rest.ignition.config.merge.is_empty() || has_entry(&rest) {

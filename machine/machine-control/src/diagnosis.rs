@@ -74,8 +74,8 @@ pub fn out_of_memory(machine: &Machine) -> Option<(String, String)> {
     ))
 }
 
-/// Returns the last process that was killed because the machine ran out of memory. For a container that exceeds its own
-/// limit, the kernel writes "Memory cgroup out of memory" instead.
+/// Returns the last process that was killed because the machine ran out of memory. A container that exceeds its own
+/// limit does not count, because the kernel logs a different message for it: "Memory cgroup out of memory".
 fn last_victim(console: &str) -> Option<&str> {
     let (_, rest) = console.rsplit_once("Out of memory: Killed process ")?;
     Some(rest.lines().next()?.split_once('(')?.1.split_once(") ")?.0)
@@ -117,10 +117,11 @@ fn full_disk(machine: &Machine) -> Option<(String, String)> {
     })
 }
 
-/// Detects a machine that still runs on its deleted disk, as after the store was replaced by a copy.
+/// Detects a machine that is still running although its disk file was deleted. This happens, for example, when the
+/// storage path is replaced by a copy.
 fn orphan(machine: &Machine) -> Option<(String, String)> {
-    /// The deleted files that are still open in processes whose command line names a machine's disk. The list is read
-    /// once for all machines.
+    /// The files that are deleted but still open. A process is examined only if its command line names a machine's
+    /// disk. The list is read once for all machines.
     static DELETED: LazyLock<Vec<(i32, PathBuf)>> =
         LazyLock::new(|| workstation_os::deleted_open_files(files::DISK.as_bytes()));
     let disk = machine.place.dir.canonicalize().ok()?.join(files::DISK);

@@ -115,7 +115,7 @@ fn connect(
     Ok(StreamOwned::new(tls, TcpConnection::connect(bare, port, deadline)?))
 }
 
-/// Waits until the engine answers over TLS. The engine of a ready machine listens at once or soon after.
+/// Waits until the engine answers over TLS. Once a machine is ready, its engine is already listening or soon will be.
 pub fn wait_until_reachable(context: &Context, machine: &Machine) -> Result<(), Failure> {
     wait_for_answer(context, machine, scaled(READY_LIMIT))
 }

@@ -1,5 +1,6 @@
-//! Applies a new identity to a disk that came from another machine or whose machine was renamed. At its next boot, the
-//! machine reads its name, id, keys and certificates from a second config in its firmware.
+//! Applies a new identity to a machine's disk. This is needed after a rename, and if the disk came from another
+//! machine. At its next boot, the machine reads its name, id, keys and certificates from a second config in its
+//! firmware.
 
 use hostos_api::manifest::NEW_IDENTITY;
 use hostos_config::Config;
@@ -15,8 +16,8 @@ use crate::ignition;
 use crate::keys::own_keys;
 use crate::machine::Machine;
 
-/// The files of a machine's config that hold its identity. All other files may have been changed on the machine since
-/// its first boot.
+/// The files in a machine's config that hold the machine's identity. The config's other files are not written again,
+/// because they may have been changed on the machine since its first boot.
 const OWN: [&str; 6] = [
     "/etc/hostname",
     "/etc/machine-id",

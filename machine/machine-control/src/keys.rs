@@ -29,8 +29,8 @@ pub struct MachineKeys {
     pub ssh_authorized_key: String,
 }
 
-/// Returns the store's CA and client certificate. Exactly one rmachine process creates them, on first use. A caller
-/// that relies on them beyond a crash of this computer calls [`sync_store_keys`].
+/// Returns the store's CA and client certificate. Exactly one rmachine process creates them, on first use. If they must
+/// survive a crash of this computer, call [`sync_store_keys`] afterwards.
 pub(crate) fn store_keys(context: &Context) -> Result<(Pair, Pair), Failure> {
     let _lock = context.store.lock_certs(scaled(LOCK_LIMIT))?;
     context.store.make_dir(&context.store.certs())?;

@@ -9,8 +9,9 @@ use machine_types::MachineName;
 
 static USES_STDOUT: AtomicBool = AtomicBool::new(false);
 
-/// Sends progress to stdout if the program runs under the name `docker-machine`, as the original program does. GitLab
-/// Runner logs each line of stderr as an error. Call this only in commands that print no data.
+/// Sends progress to stdout if the program runs under the name `docker-machine`. The original docker-machine uses
+/// stdout too, and GitLab Runner would log each line of stderr as an error. Call this only in commands that print no
+/// data.
 pub fn follow_docker_machine() {
     USES_STDOUT.store(crate::context::is_docker_machine(std::env::args_os().next()), Ordering::Relaxed);
 }

@@ -154,9 +154,11 @@ pub fn ssh_failure(error: &SshError) -> Failure {
     Failure::because("ssh failed", error).hint(hint).code(255)
 }
 
-/// Opens a session that can run commands as root. If the machine came with its own ssh server, the session uses the
-/// login user and `sudo`, and this fails if another machine has taken the host over. On other machines, it logs in as
-/// root if that is allowed, and otherwise as the login user.
+/// Opens a session that can run commands as root.
+///
+/// If the machine came with its own ssh server, the session uses the login user and `sudo`. In that case, the call
+/// fails if another machine has taken over the host. On all other machines, the session logs in as root, or as the
+/// login user if root is denied.
 pub fn shell(machine: &Machine) -> Result<Shell, Failure> {
     let target = target(machine)?;
     let connect = |user| Shell::connect(&machine.place, target.address, user);

@@ -189,7 +189,8 @@ impl<'a> Node<'a> {
         self.value.as_str().unwrap_or_default()
     }
 
-    /// Creates a bind for an absolute source. A source that is not an absolute path is a volume's name, or an error.
+    /// Creates a bind if `source` is an absolute path. Otherwise returns `None`, because the source is either a
+    /// volume's name or invalid.
     fn bind(&self, source: &str, read_only: bool, if_missing: IfMissing) -> Option<Bind> {
         let pointer = self.pointer.clone();
         source.starts_with('/').then(|| Bind { source: source.to_owned(), read_only, if_missing, pointer })

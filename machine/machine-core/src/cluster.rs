@@ -1,9 +1,8 @@
 //! rmachine's record of a cluster: its members, their addresses, and what each machine knows of the others.
 //!
 //! A machine **bootstraps** the cluster if no kv member has ever served. A later machine **joins**: it is announced to
-//! the members, catches up as a learner, and then votes. A member that returns with an empty disk joins as a new member
-//! after its old id is removed, because a member id that kv already knows must never be used again without that
-//! member's log.
+//! the members, catches up as a learner, and then votes. If a member returns with an empty disk, its old id is removed
+//! and it joins as a new member. The reason is that a member id must never be reused without that member's log.
 //!
 //! rmachine chooses the addresses and gives them to the switch as reserved leases, so that the initial members know
 //! each other before they boot.
@@ -174,9 +173,10 @@ impl Cluster {
     }
 
     /// Adds a machine that is created as a worker. A worker is never an initial member of the store, even if it boots
-    /// together with the initial members, which must be admitted first. If `address` is `None`, a worker that replaces
-    /// a member keeps that member's address, and a new worker gets a free address on the switch, preferably from
-    /// `listed`.
+    /// together with the initial members. The caller must admit the initial members first.
+    ///
+    /// If `address` is `None`, an address is chosen. A worker that replaces a member keeps that member's address. A new
+    /// worker gets a free address on the switch, preferably from `listed`.
     ///
     /// [`Member::worker`] stays false, as for a demoted manager, because the store and not this record decides which
     /// role a member currently has.

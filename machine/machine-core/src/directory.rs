@@ -233,7 +233,8 @@ pub fn check_source(source: &Path, store: &Path) -> Result<(), String> {
     Ok(())
 }
 
-/// Checks that a new share overlaps no other, because a machine without virtiofs mounts shares in no particular order.
+/// Checks that a new share does not overlap another share. A machine without virtiofs mounts shares in no particular
+/// order, so it cannot nest them.
 ///
 /// # Errors
 /// A message that names both directories.

@@ -169,8 +169,9 @@ pub trait Driver: Send {
         Ok(())
     }
 
-    /// The cluster in whose private network, and behind whose firewall, the machine was created. All such machines of
-    /// one driver share that firewall, so [`Self::set_cluster_peers`] is needed on only one of them.
+    /// Returns the cluster's name if the machine was created in a cluster's private network and behind its firewall.
+    /// Within one driver, all machines of that network share the firewall, so it is enough to call
+    /// [`Self::set_cluster_peers`] on one machine.
     fn cluster_network(&self) -> Option<&MachineName> {
         None
     }
@@ -278,8 +279,8 @@ pub trait Driver: Send {
         Err(DriverError::missing_feature(self.name(), "disk that rmachine could copy"))
     }
 
-    /// Replaces the disk of a stopped machine with a copy from [`Self::copy_disk`]. The previous disk becomes the new
-    /// file `old`.
+    /// Replaces the disk of a stopped machine with a copy from [`Self::copy_disk`]. The previous disk is kept as a new
+    /// file at the path `old`.
     fn replace_disk(&mut self, _session: &Session<'_>, _from: &Path, _old: &Path) -> Result<(), DriverError> {
         Err(DriverError::missing_feature(self.name(), "disk that rmachine could copy"))
     }

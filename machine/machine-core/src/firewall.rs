@@ -124,8 +124,9 @@ pub fn admitting(ports: &[Ports], sources: &[Source]) -> Rules {
     ports.iter().flat_map(|ports| sources.iter().map(|source| (*ports, *source))).collect()
 }
 
-/// Returns the sources that `rules` allow to reach all of the `wanted` ports. A rule that opens every port to a single
-/// host is meant for a cluster member, not for a client, so it is ignored unless `wanted` is exactly that rule's range.
+/// Returns the sources that may reach all of the `wanted` ports under `rules`. If a rule opens every port to a single
+/// host, it is meant for a cluster member and not for a client. Such a rule is ignored unless `wanted` is exactly its
+/// range.
 #[must_use]
 pub fn clients(rules: &Rules, wanted: Ports) -> BTreeSet<Source> {
     let covering = rules.iter().filter(|(ports, source)| {

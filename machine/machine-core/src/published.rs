@@ -28,7 +28,7 @@ pub struct MachinePort {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[doc(hidden)]
 pub struct Published {
-    /// The only address of the machine on which the port is open, or `None` for all addresses.
+    /// The machine address to which the port is bound, or `None` if the port is open on all addresses.
     pub only_at: Option<IpAddr>,
     /// The name of the container that publishes the port.
     pub container: String,
@@ -38,7 +38,7 @@ pub struct Published {
 #[doc(hidden)]
 pub type PublishedPorts = BTreeMap<MachinePort, Published>;
 
-/// A port, and the only address of the machine on which it is open, or `None` for all addresses.
+/// A port and the machine address to which it is bound. The address is `None` if the port is open on all addresses.
 pub type Binding = (MachinePort, Option<IpAddr>);
 
 /// The name of the container behind each binding. A port appears once for each of its addresses.
@@ -57,7 +57,7 @@ impl MachinePort {
         (forward.protocol, forward.guest_port) == (self.protocol, self.port)
     }
 
-    /// Returns whether a forward that the user opened already serves this port, so that no other is needed.
+    /// Returns whether the user's `forward` already serves this port. If so, the port needs no other forward.
     #[must_use]
     pub fn is_served_by(self, forward: &Forward) -> bool {
         let is_local =
@@ -108,8 +108,8 @@ pub fn of_request(container: &Value) -> PublishedPorts {
     by_port(bindings_of_request(container))
 }
 
-/// Returns the ports that the container of `GET /containers/ID/json` is about to publish. Ports whose numbers the
-/// engine chooses at the start are omitted.
+/// Returns the ports that a container is about to publish. `container` is the response to `GET /containers/ID/json`. A
+/// port is omitted if the engine will choose its number when the container starts.
 #[must_use]
 pub fn bindings_of_request(container: &Value) -> Bindings {
     let mut all = Bindings::new();

@@ -67,7 +67,7 @@ impl Quorum {
     }
 
     /// Returns the order in which the machines can be removed. Each removal needs a majority of the remaining voters,
-    /// so voters that do not serve go first.
+    /// so the voters that are down are removed first.
     #[must_use]
     pub fn removal_order(&self, removed: &[MachineName]) -> Vec<MachineName> {
         let serves = |name: &MachineName| {

@@ -45,8 +45,8 @@ impl Export {
         self.hidden.contains(&identity)
     }
 
-    /// Returns whether this path is an ancestor of a hidden directory or that directory itself. Moving or replacing
-    /// such a path would expose the hidden directory.
+    /// Returns whether this path is a hidden directory or an ancestor of a hidden directory. Moving or replacing such a
+    /// path would expose the hidden directory.
     pub(crate) fn leads_to_hidden(&self, path: &Path) -> bool {
         self.hidden_paths.iter().any(|hidden| hidden.starts_with(path))
     }
@@ -57,8 +57,8 @@ impl Export {
     }
 }
 
-/// Returns the different ways to write a path: one for each of its existing prefixes, with the symbolic links in that
-/// prefix resolved.
+/// Returns the different spellings of a path. Each prefix of the path that exists on disk gives one spelling, in which
+/// the symbolic links of that prefix are resolved.
 fn spellings(path: &Path) -> Vec<PathBuf> {
     let resolve = |start: &Path| {
         Some(

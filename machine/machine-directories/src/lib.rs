@@ -29,8 +29,8 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit, umask};
 pub use serial::{Change, Share, serve};
 pub use server::{Handled, Server};
 
-/// Prepares this process for being a file server: files get exactly the permissions that a container gives them, and
-/// as many can be open as the system allows.
+/// Prepares this process to be a file server. Afterwards, new files get exactly the permissions that a container
+/// requests, and the limit on open files is as high as the system allows.
 pub fn prepare_process() {
     umask(Mode::empty());
     let limit = getrlimit(Resource::Nofile);

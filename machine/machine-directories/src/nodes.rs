@@ -211,8 +211,9 @@ impl Nodes {
         }
     }
 
-    /// Drops an unreferenced node, and the directories that only this node kept alive. A directory's node stays after
-    /// its own lookup count reaches zero as long as the kernel holds a file below it, for example for an inotify watch.
+    /// Drops an unreferenced node, and the directories that only this node kept alive. The kernel may hold a file, for
+    /// example for an inotify watch. The directories above that file then keep their nodes, even if their own lookup
+    /// counts are zero.
     pub(crate) fn collect(&mut self, id: u64) {
         let is_unused = |node: &Node| {
             matches!(node.role, Role::File | Role::Phantom)

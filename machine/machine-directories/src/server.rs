@@ -21,8 +21,11 @@ const WRITE_HEADER: usize = HEADER + 40;
 /// The interval for checking that sources are still at their paths, and for repeating an unanswered notification.
 const TICK_MILLISECONDS: u16 = 1000;
 
-/// Answers FUSE requests for any number of shares, which are the entries of its root, named by their numbers. The
-/// machine must mount it with `default_permissions` and replay changes as `hostos_api::changes` describes.
+/// Answers FUSE requests for any number of shares. Each share is an entry in the filesystem's root directory, named
+/// after the share's number.
+///
+/// The machine must mount the filesystem with `default_permissions`, and must replay changes as `hostos_api::changes`
+/// describes.
 #[derive(Clone)]
 pub struct Server {
     session: Arc<Mutex<Session>>,
@@ -69,7 +72,8 @@ impl Server {
     /// `source`.
     ///
     /// # Errors
-    /// The number is taken, or the source cannot be opened, leads through a symbolic link or is another kind of file.
+    /// Fails if `number` is taken. Also fails if `source` cannot be opened, contains a symbolic link, or is neither a
+    /// directory nor a regular file.
     pub fn add(&self, number: u32, source: &Path, read_only: bool, hidden: &[PathBuf]) -> io::Result<()> {
         let mut session = self.session();
         session.wake_watcher();

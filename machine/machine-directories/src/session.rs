@@ -76,8 +76,8 @@ pub(crate) struct Session {
     can_invalidate: bool,
     /// The notifications to send over the serial port before the next reply.
     pub(crate) notices: Notices,
-    /// The threads whose `open` was rejected as stale so that the kernel looks the path up again, with the time of the
-    /// rejection.
+    /// The threads whose `open` was rejected as stale, each with the time of the rejection. The rejection makes the
+    /// kernel look the path up again.
     retrying: HashMap<u32, Instant>,
     /// The sender of the current request.
     caller: Caller,

@@ -5,9 +5,9 @@ use machine_core::driver::DriverError;
 
 use crate::Result;
 
-/// Decides whether the cluster encrypts, from the user's choice or else from the defaults. By default, a new cluster
-/// encrypts if its traffic leaves the workstation, it uses the built-in network, and all its machines support
-/// encryption. An existing cluster keeps its setting. `unable` names the machines that cannot encrypt.
+/// Decides whether the cluster encrypts its traffic. The user's choice, if any, takes precedence. Otherwise an existing
+/// cluster keeps its setting. A new cluster encrypts if three conditions hold: its traffic leaves the workstation, it
+/// uses the built-in network, and all its machines support encryption. `unable` names the machines that cannot encrypt.
 pub fn choose(
     settings: &mut Settings,
     requested: Option<bool>,

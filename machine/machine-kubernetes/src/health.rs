@@ -54,7 +54,8 @@ pub struct Finding {
     pub namespace: Option<String>,
     /// The name of the node or pod.
     pub name: String,
-    /// The node itself, or the node that the pod runs on. It is empty for an unscheduled pod.
+    /// The name of the affected node. For a pod, this is the node that the pod runs on, or empty if the pod is
+    /// unscheduled.
     pub node: String,
     /// The state in one word, such as `NotReady` or `CrashLoopBackOff`.
     pub state: String,

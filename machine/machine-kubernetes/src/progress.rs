@@ -1,4 +1,4 @@
-//! Decides whether starting nodes are still making progress, and which progress to show.
+//! Tracks nodes while they start. Decides whether they are still making progress, and what to show to the user.
 //!
 //! Nodes wait for each other, so progress on any node counts for all nodes. A state counts as progress only the first
 //! time it is reported, so a program that keeps crashing does not prolong the wait.
@@ -76,8 +76,8 @@ impl Progress {
 mod tests {
     use super::*;
 
-    /// Returns the minute in which node `b`, which never makes progress, counts as stalled. `report` gives the reason
-    /// and byte count that node `a` reports in each minute.
+    /// Simulates two nodes, and returns the minute in which node `b` counts as stalled. Node `b` never makes progress.
+    /// For each minute, `report` gives the reason and the byte count of node `a`.
     fn end(has_failed: bool, report: impl Fn(u64) -> (String, u64)) -> Option<u64> {
         let mut progress = Progress::default();
         let problem = |reason, failed| Problem { part: "kubed".into(), reason, failed };

@@ -1,7 +1,8 @@
-//! Finds `hostbox`, the static program with all daemons, for the architecture of a host.
+//! Finds the `hostbox` build that matches a host's architecture. `hostbox` is the static program that contains all
+//! daemons.
 //!
-//! Drivers pass on the path that [`find_hostbox`] returns. The program for another architecture is beside it, as
-//! `hostbox-ARCH`.
+//! Drivers pass on the path that [`find_hostbox`] returns. A build for another architecture is in the same directory,
+//! under the name `hostbox-ARCH`.
 
 use std::fs::File;
 use std::io::Read as _;

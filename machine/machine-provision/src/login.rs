@@ -65,7 +65,8 @@ pub fn read_private_key(path: &Path) -> Result<Vec<u8>, DriverError> {
     }
 }
 
-/// Logs in as soon as the host allows it. A cloud image accepts connections before it has the user's key.
+/// Logs in as soon as the host allows it. Retries are needed because a cloud image accepts connections before it has
+/// the user's key.
 pub fn wait_for_login(session: &Session<'_>, address: SocketAddr, user: &str) -> Result<Shell, DriverError> {
     let start = Instant::now();
     loop {

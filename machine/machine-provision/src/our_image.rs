@@ -16,8 +16,8 @@ use crate::shell::quote;
 const CLOCK_TOLERANCE: Duration = Duration::from_mins(30);
 /// The empty file in a machine's directory that marks the machine as running our image.
 const MARK: &str = "hostos";
-/// The path of a backup of the engine's settings from before the computer was adopted. Each time the machine's settings
-/// are installed, they are merged over the settings in this backup.
+/// The file in which the engine's original settings are backed up when the computer is adopted. Each time the machine's
+/// settings are installed, they are merged over the settings in this backup.
 const FORMER_SETTINGS: &str = "/etc/docker/daemon.json.before-rmachine";
 
 /// Returns whether a machine that is reached over ssh runs our image, instead of our daemons on another system.
@@ -85,9 +85,9 @@ fn correct_clock(shell: &Shell, session: &Session<'_>) -> Result<(), DriverError
     Ok(())
 }
 
-/// Removes the files with remote sources from an Ignition config if the computer was installed with that config
-/// (`has_config`), because the computer has already fetched them. For an adopted computer, such files stay in the
-/// config and are rejected later.
+/// Removes the files that the computer has already fetched from remote sources, and returns the remaining Ignition
+/// config. This applies only if `has_config` is set, which means that the computer was installed with this config. For
+/// an adopted computer, remote files stay in the config and are rejected later.
 fn without_fetched_files(ignition: &[u8], has_config: bool) -> Vec<u8> {
     let Ok(mut config) = serde_json::from_slice::<serde_json::Value>(ignition) else {
         return ignition.to_vec();

@@ -16,7 +16,7 @@ use crate::login::is_from_docker_machine;
 /// The file on a host that holds the id of the machine that was last installed there.
 const OWNER_FILE: &str = "/opt/rmachine/owner";
 /// The directory in the storage path that records each adopted host as an empty file, named after its machine id. The
-/// file outlives `rm`, so we can tell a host that we once adopted from one that a copy of this storage path adopted.
+/// file outlives `rm`. It shows that the host was adopted by this storage path, and not by a copy of the storage path.
 const ADOPTED: &str = "adopted";
 
 /// The basis on which a machine may be installed on a host.
@@ -34,8 +34,8 @@ pub enum Claim {
 }
 
 impl Claim {
-    /// Returns `Created` if there is a `hostbox` program to install, which is the case only for a new machine, and
-    /// `Installed` otherwise.
+    /// Returns `Created` if there is a `hostbox` program to install, and `Installed` otherwise. Only a new machine has
+    /// a `hostbox` to install.
     pub(crate) fn by_programs(hostbox: Option<&Path>) -> Self {
         if hostbox.is_some() { Self::Created } else { Self::Installed }
     }
@@ -80,9 +80,13 @@ impl Installation {
         Ok(found)
     }
 
-    /// Returns the reason why the host is not free, or `None` if it is free. A host is free if an interrupted `create`
-    /// of this machine left the installation behind. Otherwise the host must not be a cluster member, and must either
-    /// have no engine of ours or belong to a machine that this storage path adopted and has since removed.
+    /// Returns the reason why the host is not free, or `None` if it is free.
+    ///
+    /// If the host's installation comes from an interrupted `create` of this machine, the host is free. Otherwise the
+    /// host must not be a cluster member, and one of these conditions must hold:
+    ///
+    /// - The host has no engine of ours.
+    /// - This storage path adopted the host, and has since removed its machine.
     fn conflict(&self, id: &str, name: &str, ca: &str) -> Option<Conflict> {
         let is_interrupted_create = self.owner_id == id || self.known_as.as_deref() == Some(name);
         if is_interrupted_create {

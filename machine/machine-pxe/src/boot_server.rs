@@ -361,8 +361,9 @@ impl BootServer {
         read.map_or_else(Answer::not_found, Answer::binary)
     }
 
-    /// Calls `answer` for the machine that the request names, if that machine may boot. Rejects a request that is known
-    /// to come from another computer, judging by the machine's assigned address or, for a proxy, by the ARP table.
+    /// Calls `answer` for the machine that the request names, if that machine may boot. Rejects the request if it is
+    /// known to come from another computer. A full DHCP server compares the sender with the machine's assigned address.
+    /// A DHCP proxy looks the sender up in the ARP table.
     fn for_machine(
         &self,
         request: &Request,

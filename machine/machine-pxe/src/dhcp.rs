@@ -212,7 +212,7 @@ impl Question {
         self.finish(answer, server, loader)
     }
 
-    /// Builds the NAK for a request for a wrong address. The NAK makes the client start over at once.
+    /// Builds the NAK for a client that requested the wrong address. The NAK makes the client start over at once.
     pub(crate) fn deny(&self, server: Ipv4Addr) -> Vec<u8> {
         let mut answer = self.packet.reply(MessageType::Nak, server);
         answer.flags = dhcp_packet::BROADCAST;

@@ -221,8 +221,8 @@ impl Groups {
         })
     }
 
-    /// Returns whether there are groups and every group boots its own kernel and config, in which case no machine of
-    /// these groups joins a cluster. Groups whose profile is missing are ignored.
+    /// Returns whether every group boots its own kernel and config. If so, no machine of these groups joins a cluster.
+    /// A group is ignored if its profile is missing. Returns false if there are no groups to consider.
     #[must_use]
     pub fn are_standalone(&self) -> bool {
         let is_standalone =
@@ -232,8 +232,8 @@ impl Groups {
     }
 
     /// Returns whether the machine with this `mac` and `uuid` could match a group that requires iPXE. A group requires
-    /// iPXE if it selects on labels that only iPXE reports, or has its own kernel, whose URLs and arguments are written
-    /// for iPXE.
+    /// iPXE if it selects on labels that only iPXE reports. It also requires iPXE if it has its own kernel, because
+    /// that kernel's URLs and arguments are written for iPXE.
     pub(crate) fn needs_ipxe(&self, labels: &Labels) -> bool {
         let may_match = |group: &&Group| group.selector.iter().filter(is_identity).all(|it| has(labels, it));
         self.groups.iter().find(may_match).is_some_and(|group| {

@@ -1,5 +1,5 @@
-//! Boots the computers that were picked for installation into the installer, working alongside the network's own DHCP
-//! server. The driver `metal` embeds this server.
+//! Starts the installer over the network on the computers that were picked for installation. This server works
+//! alongside the network's own DHCP server. The driver `metal` embeds this server.
 //!
 //! Every computer that requests a network boot is listed, but only picked computers get an answer. Once a computer is
 //! installed it is ignored again, so its firmware boots from the disk. Everything served is public, and nothing is

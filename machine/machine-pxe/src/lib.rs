@@ -16,9 +16,9 @@
 //! move the bytes. [`wire`] is a port of a cluster's switch with its own TCP stack, and needs no root. [`sockets`]
 //! serves a network of this workstation.
 //!
-//! While this server is on a switch, the switch leaves firmware's DHCP requests to it. What a bare machine receives is
-//! not encrypted, so it holds no key. The machine creates its own key, which a member signs in exchange for a one-time
-//! invitation for that machine. The exchange uses TLS, pinned by the token's digest.
+//! While this server is on a switch, the switch leaves firmware's DHCP requests to it. The boot data is sent
+//! unencrypted, so it contains no key. Instead, the machine creates its own key and presents its one-time invitation to
+//! a member, which signs the key. That exchange uses TLS, pinned by the digest in the invitation token.
 
 mod answer;
 mod boot_server;

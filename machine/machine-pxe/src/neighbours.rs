@@ -5,7 +5,7 @@ use std::net::IpAddr;
 
 use crate::Mac;
 
-/// Returns the MAC address of a host that has just connected, unless a router is in between.
+/// Returns the MAC address of a host that has just connected. Returns `None` if the host is behind a router.
 pub(crate) fn card_at(address: IpAddr) -> Option<Mac> {
     find(&std::fs::read_to_string("/proc/thread-self/net/arp").ok()?, address)
 }

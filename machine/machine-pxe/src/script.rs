@@ -83,8 +83,8 @@ pub(crate) fn grub_path(url: &str) -> String {
     url.replacen("http://", "(http,", 1).replacen('/', ")/", 1)
 }
 
-/// Quotes a kernel argument that contains a character which would end GRUB's command, unless the argument is already
-/// quoted or escaped.
+/// Quotes a kernel argument if any of its characters would end GRUB's command. An argument that is already quoted or
+/// escaped stays unchanged.
 fn grub_word(word: &str) -> String {
     let needs_quotes = word.contains(['&', ';', '|', '<', '>']) && !word.contains(['"', '\'', '\\']);
     if needs_quotes { format!("\"{word}\"") } else { word.to_owned() }

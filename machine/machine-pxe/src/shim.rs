@@ -1,9 +1,9 @@
-//! The boot loaders that UEFI on x86-64 starts with or without Secure Boot: shim, and Debian's signed GRUB for network
-//! boot.
+//! The signed boot loaders for UEFI on x86-64: shim, and Debian's GRUB for network boot. They start with or without
+//! Secure Boot.
 //!
-//! DHCP does not show whether Secure Boot is on, so such firmware on a real network gets these loaders in place of
-//! iPXE, unless the groups need iPXE for that machine. That GRUB has no HTTP, so the kernel is sent by TFTP too. GRUB
-//! cannot chain-load iPXE, because iPXE then hangs on the network card.
+//! DHCP does not show whether Secure Boot is on. On a real network, x86-64 UEFI firmware therefore gets these loaders
+//! in place of iPXE, unless the groups need iPXE for that machine. Debian's GRUB has no HTTP, so the kernel is sent by
+//! TFTP too. GRUB cannot chain-load iPXE, because iPXE then hangs on the network card.
 
 use std::fs::File;
 use std::io;

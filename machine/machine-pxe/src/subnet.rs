@@ -41,7 +41,8 @@ impl Subnet {
         Ok(subnet)
     }
 
-    /// Creates a subnet whose range is `.10` to `.250` in the server's /24, or the whole network if that is smaller.
+    /// Creates a subnet whose address range is `.10` to `.250` in the server's /24. If the network is smaller than a
+    /// /24, the range covers all its host addresses.
     pub(crate) fn new(server: Ipv4Addr, mask: Ipv4Addr) -> Self {
         let [a, b, c, _] = server.octets();
         let range = if mask.octets()[3] == 0 {

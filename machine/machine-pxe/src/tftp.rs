@@ -21,7 +21,8 @@ const BLOCK: usize = 512;
 const MAX_BLOCK: usize = 1468;
 /// The maximum number of unacknowledged blocks in a pipelined transfer.
 const WINDOW: u64 = 16;
-/// The number of blocks after which a window that shrank because of packet loss grows by one block.
+/// How fast the window recovers after packet loss. The window grows by one block each time this many blocks have been
+/// transferred.
 const GROWTH_INTERVAL: u64 = 2048;
 
 /// A request to read a file.

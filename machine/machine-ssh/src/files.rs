@@ -336,7 +336,8 @@ fn create(path: &Path, mode: u32) -> std::io::Result<fs::File> {
     fs::File::options().write(true).create(true).truncate(true).mode(mode & 0o777).open(path)
 }
 
-/// Returns what a source is called inside a target directory. `dir/.` stands for the contents of `dir`.
+/// Returns the name that a copy of `source` gets inside a target directory. The source `dir/.` stands for the contents
+/// of `dir`.
 fn name_in_target(source: &str) -> &str {
     match source.trim_end_matches('/').rsplit('/').next() {
         None | Some("" | "..") => ".",

@@ -94,7 +94,7 @@ async fn hashes(handle: &Handle<Client>, algorithm: &Algorithm) -> Result<Vec<Op
     })
 }
 
-/// Logs in through ssh-agent. Returns `None` if there is no agent, or the agent has no such key.
+/// Logs in through ssh-agent. Returns `None` if there is no agent, or if none of the agent's keys satisfies `is_ours`.
 async fn with_agent(
     handle: &mut Handle<Client>,
     user: &str,

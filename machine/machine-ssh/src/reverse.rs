@@ -69,7 +69,7 @@ impl Session {
     }
 }
 
-/// The forward that a channel belongs to, as the server names it when it opens the channel.
+/// The forward that a channel belongs to. The server names this forward when it opens the channel.
 #[derive(PartialEq, Eq, Hash)]
 pub(crate) enum Origin {
     Port(String, u32),

@@ -81,8 +81,8 @@ impl Drop for Draft {
     }
 }
 
-/// Extracts `NAME`, which may contain dots, from the temporary name `.NAME.PID.NUMBER.tmp` of a draft or of a directory
-/// being removed.
+/// Extracts `NAME` from a temporary name of the form `.NAME.PID.NUMBER.tmp`. `NAME` may contain dots. Drafts have such
+/// names, and so do directories that are being removed.
 pub(crate) fn name_of(file: &str) -> Option<&str> {
     let (rest, number) = file.strip_prefix('.')?.strip_suffix(".tmp")?.rsplit_once('.')?;
     let (name, pid) = rest.rsplit_once('.')?;

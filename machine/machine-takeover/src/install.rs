@@ -93,8 +93,8 @@ fn find_disk(shell: &Shell, record: &Record) -> Result<String, DriverError> {
         .hint("use a `metal` image, or another disk"))
 }
 
-/// Warns if DHCP has not given our system the addresses that it gave the old system, and then leaves the user time to
-/// press Ctrl-C.
+/// Checks that DHCP gives our system the same addresses as it gave the old system. If an address is missing, warns and
+/// pauses so that the user can press Ctrl-C.
 fn check_leases(shell: &Shell, record: &Record, session: &Session<'_>) -> Result<(), DriverError> {
     let start = Instant::now();
     let mut missing = record.kept.leases.clone();

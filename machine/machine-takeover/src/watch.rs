@@ -1,4 +1,5 @@
-//! Waits until the old system, the installer or the installed system answers and needs the workstation to act.
+//! Waits until the server answers and needs the workstation to act. The answer may come from the old system, the
+//! installer or the installed system.
 
 use std::error::Error;
 use std::time::{Duration, Instant};

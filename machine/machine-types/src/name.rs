@@ -36,8 +36,8 @@ impl MachineName {
         &self.text
     }
 
-    /// Returns the name in the form of a valid host name, which certificates use too. None of its labels is empty, or
-    /// begins or ends with `-`.
+    /// Converts the name to a valid host name, which is also used in certificates. Strips `-` from both ends of each
+    /// label, and drops empty labels.
     #[must_use]
     pub fn host_name(&self) -> String {
         let labels =

@@ -1,5 +1,5 @@
 //! Decides when to poll for the next request instead of sleeping. Sleeping is costly: waking a thread takes about as
-//! long as serving most requests, and a guest that waits that long halts its CPU, which must then be woken too.
+//! long as serving most requests. During that delay the guest halts its CPU, which must then be woken too.
 //!
 //! Polling helps only while a CPU is free. On a busy workstation a polling thread waits for a whole time slice of
 //! another program, whereas a woken thread runs at once.

@@ -27,8 +27,8 @@ const VERSION_1: u64 = 1 << 32;
 /// The number of rings: one for `FORGET`, and one for all other requests.
 const RINGS: usize = 2;
 const FORGETS: usize = 0;
-/// How long `FORGET` requests are left to accumulate, so that they need no kick or interrupt each. Every removed file
-/// causes such a request. The delay is harmless, since no program waits for these requests.
+/// How long `FORGET` requests are left to accumulate. Batching them saves a kick and an interrupt for each request.
+/// Every removed file causes such a request. The delay is harmless, since no program waits for these requests.
 const FORGET_DELAY: Duration = Duration::from_millis(20);
 /// The number of requests served from one ring before the other rings get a turn.
 const BATCH: usize = 64;

@@ -125,8 +125,8 @@ pub(crate) fn on_demand(machine: &Machine) -> Vec<Directory> {
     machine.driver.directories().into_iter().filter(Directory::is_on_demand).collect()
 }
 
-/// Makes a file or directory visible on a running machine, also after restarts, and returns its path there. `path` must
-/// be canonical. Takes the machine's lock, unless the machine already sees the path.
+/// Shares a file or directory with a running machine, and returns its path on the machine. The share persists across
+/// restarts. `path` must be canonical. Takes the machine's lock, unless the machine already sees the path.
 pub(crate) fn share(
     context: &Context,
     name: &MachineName,
@@ -267,7 +267,8 @@ struct Change<'a> {
 }
 
 impl Change<'_> {
-    /// Mounts a recorded share again if its source was missing when the machine started, or its server has ended.
+    /// Mounts a recorded share again. This is needed if the share's source was missing when the machine started, or if
+    /// its file server has exited.
     fn restore(&self, machine: &mut Machine, share: Directory) -> Result<(), Failure> {
         if self.has_server {
             self.mount(machine, &share)

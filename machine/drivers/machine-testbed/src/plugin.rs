@@ -2,9 +2,9 @@
 //! Each connection to that server simulates one plugin process.
 //!
 //! The plugin's flags are replayed from the bytes that a Go server sent: a string `s`, an int `i`, a bool `b`, and the
-//! lists `l` and `e`. The value of `--s` selects what happens after `Create` has created a server: `fail`, `exit` or
-//! `hang`. With `crash`, the plugin exits before its state can be read. With `crash-named` it does the same, but can
-//! find its server by the machine's name.
+//! lists `l` and `e`. The value of `--s` selects what happens after `Create` has created the machine: `fail`, `exit` or
+//! `hang`. With `crash`, the plugin exits before its state can be read. With `crash-named` it exits too, but can find
+//! what it created by the machine's name.
 
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, Write};
@@ -107,8 +107,8 @@ impl Plugin {
     }
 }
 
-/// Returns the recorded list of flags, which is the second recorded response without its header. Its type ids are
-/// higher than the ids that the encoder uses here.
+/// Returns the encoded list of flags from the recording of a Go server. The list is the second response, with the
+/// header removed. The recorded type ids are higher than the ids that this fake's encoder uses.
 fn recorded_flags() -> Option<Vec<u8>> {
     let mut bytes = hex::decode(RECORDED.lines().nth(1)?).ok()?;
     Some(bytes.split_off(usize::from(bytes[0]) + 1))

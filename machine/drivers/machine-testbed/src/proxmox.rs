@@ -1,6 +1,6 @@
-//! Mocks a single-node Proxmox VE, including errors in the status line, tasks, uploads with checksums, and virtual
-//! machines that stay locked until they are created. The token's permissions apply to a pool, so it cannot tag a
-//! machine that is not yet in the pool.
+//! Mocks a single-node Proxmox VE. The mock has tasks and checksummed uploads, reports errors in the HTTP status line,
+//! and locks a virtual machine while it is being created. The API token's permissions apply to a pool, so the token
+//! cannot tag a machine that is not yet in that pool.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,5 @@
-//! Imports a cluster that formed by itself into the storage path that wrote its config.
+//! Adopts a cluster that formed by itself from a shared config. The cluster is imported into the storage path that
+//! wrote that config.
 //!
 //! The shared secret authenticates the machines' responses, which contain their CA and their ssh host keys. The
 //! workstation authenticates with its ssh key, so the secret alone gives no access to the CA's key. All members must
@@ -26,8 +27,8 @@ use crate::{cluster, joined, keys};
 const MEMBERS_TIMEOUT: Duration = Duration::from_secs(10);
 const SSH_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Adopts the cluster `only`, or all clusters, if they have formed since their configs were written. Prints the reason
-/// if a cluster cannot be adopted.
+/// Adopts each cluster that has formed since its config was written. If `only` is given, considers only that cluster.
+/// Prints the reason if a cluster cannot be adopted.
 pub fn adopt_formed(context: &Context, only: Option<&MachineName>) {
     let entries = std::fs::read_dir(context.store.root().join("clusters")).into_iter().flatten().flatten();
     let names = entries.filter_map(|entry| entry.file_name().to_str()?.parse::<MachineName>().ok());
@@ -134,8 +135,8 @@ fn fetch_authority(manager: &Answer, login_key: &Path) -> Result<Authority, Fail
     Ok(authority)
 }
 
-/// Saves an adopted cluster. An adoption is repeated if it was interrupted before the cluster's record got a member. If
-/// the record already exists, the repeated adoption keeps the existing keys.
+/// Saves an adopted cluster. The adoption is complete once the cluster's record has a member, and is repeated if it was
+/// interrupted before then. If the earlier attempt already wrote the record, the existing keys are kept.
 fn save(
     context: &Context,
     name: &MachineName,

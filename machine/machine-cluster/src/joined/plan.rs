@@ -11,8 +11,8 @@ use machine_types::MachineName;
 use sha2::{Digest as _, Sha256};
 use uuid::Uuid;
 
-/// The names that no member may take. Commands without a name act on `default`, and `localhost` is what a machine
-/// without a name calls itself.
+/// The names that no member may take. `default` is the machine that commands use if no name is given. `localhost` is
+/// the host name that an unnamed machine reports.
 pub(super) const RESERVED: [&str; 2] = ["default", "localhost"];
 /// The maximum length of a name before its suffix. It leaves room for a dash and a whole UUID.
 const LONGEST_STEM: usize = 30;
@@ -44,8 +44,8 @@ pub(super) enum Holder {
     Other,
 }
 
-/// Adds a member to the cluster's record, and returns the contents for the member's own record, or `None` to skip the
-/// member.
+/// Adds a member to the cluster's record. Returns the name and contents for the member's own record, or `None` if the
+/// member must be skipped.
 pub(super) fn place(
     cluster: &mut Cluster,
     taken: &[Taken],
@@ -126,8 +126,8 @@ fn is_valid(Listed { id, address, .. }: &Listed) -> bool {
     is_plain && !is_special
 }
 
-/// Returns the desired name, extended by a part of the id if the name is taken. Case is ignored, as on some file
-/// systems.
+/// Returns the desired name. If that name is taken, appends a part of the id. Names are compared without regard to
+/// case, as on some file systems.
 pub(super) fn free_name(desired: &str, id: Uuid, used: &[&str]) -> Option<MachineName> {
     let is_usable = desired.parse::<MachineName>().is_ok() && desired != "localhost";
     let stem = if is_usable { &desired[..desired.len().min(LONGEST_STEM)] } else { "member" };

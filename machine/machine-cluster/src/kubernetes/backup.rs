@@ -2,8 +2,8 @@
 //! and settings go into a second file. Without that file, Secrets cannot be read, and tokens and certificates are
 //! invalid.
 //!
-//! If the cluster runs a different Kubernetes installation than the backup has, the current installation is removed
-//! before the store is replaced, and the backup's is installed afterwards.
+//! The cluster and the backup may have different Kubernetes installations. In that case, a restore removes the current
+//! installation, replaces the store, and then sets up the installation from the backup.
 
 use std::path::{Path, PathBuf};
 
@@ -49,8 +49,8 @@ fn write(context: &Context, name: &MachineName, backup: &Path) -> Result<bool, F
     Ok(true)
 }
 
-/// Moves the key file of the backup `from` to the backup `to`, for use when `from` replaces `to`. If `from` has no key
-/// file, removes the key file of `to`.
+/// Moves the Kubernetes key file when the backup `from` replaces the backup `to`. If `from` has no key file, removes
+/// the key file of `to`.
 pub(crate) fn move_keys(from: &Path, to: &Path) -> Result<(), Failure> {
     let Some(keys) = read(from)? else { return remove_file(&beside(to)) };
     machine_store::write_atomic(&beside(to), &keys, 0o600)?;

@@ -1,7 +1,7 @@
 //! Fetches Kubernetes' settings and keys from a manager over ssh, for a workstation that did not install Kubernetes.
 //!
-//! A storage path that has only a user login keeps the keys only while a command needs them, because the keys would
-//! stay valid after the user is removed.
+//! If the storage path has only a user login, the keys are deleted once no command needs them. A stored copy would
+//! still work after the user was removed from the cluster.
 
 use std::fs::File;
 
@@ -21,7 +21,7 @@ const LOCK: &str = "kubernetes.lock";
 pub(crate) const SETTINGS: &str = "/var/lib/kubernetes/settings.json";
 pub(crate) const SECRETS: &str = "/var/lib/kubernetes/private/secrets.json";
 
-/// A guard that keeps the keys of the cluster's Kubernetes, if there is one, in the storage path.
+/// A guard that keeps the cluster's Kubernetes keys in the storage path, if the cluster has Kubernetes.
 #[must_use]
 pub struct Keys<'a> {
     context: &'a Context,

@@ -1,5 +1,5 @@
-//! Removes a machine from Kubernetes. kubed cordons and drains the node of a machine that the fleet drains, and deletes
-//! the node of a machine that was removed. rmachine triggers these steps and waits for them.
+//! Removes a machine from Kubernetes. When the fleet drains a machine, kubed cordons and drains its node. When the
+//! machine is removed, kubed deletes the node. rmachine triggers these steps and waits for them.
 
 use std::time::Duration;
 
@@ -58,7 +58,8 @@ pub fn drain(context: &Context, departure: &Departure, force: bool) -> Result<()
     }
 }
 
-/// Removes Kubernetes, and the access to its API server, from a machine that continues outside its cluster.
+/// Uninstalls Kubernetes from a machine that leaves its cluster but is not deleted. Also removes the port forward to
+/// the machine's API server.
 pub(crate) fn release(context: &Context, machine: &mut Machine) -> Result<(), Failure> {
     let marker = machine.place.dir.join(files::KUBERNETES);
     if !marker.exists() {

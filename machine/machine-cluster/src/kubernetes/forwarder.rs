@@ -1,8 +1,9 @@
 //! The background process that forwards the port in a cluster's kubeconfig. It exits when the cluster is stopped or
 //! removed.
 //!
-//! The command that starts the forwarder takes the lock, opens the port, and passes both to it as standard streams. The
-//! port is therefore already open when the command continues, and no second forwarder can start in between.
+//! To start the forwarder, a command takes the forwarder's lock and opens the port. It passes both descriptors to the
+//! new process as standard streams. The port is therefore already open when the command continues, and no second
+//! forwarder can start in between.
 
 use std::fs::{File, TryLockError};
 use std::io;

@@ -82,8 +82,8 @@ fn control_plane(context: &Context, cluster: &MachineName) -> Result<Vec<Machine
     Ok(names.filter_map(|(name, _)| Machine::load(context, &name).ok()).collect())
 }
 
-/// Returns a machine as a Kubernetes manager. Fails for a machine that does not run, or whose host another machine has
-/// taken over.
+/// Returns a machine as a Kubernetes manager. Fails if the machine is not running, or if another machine has taken over
+/// its host.
 fn manager(machine: &Machine) -> Result<Manager, Failure> {
     if machine.driver.has_own_ssh() {
         ssh::shell(machine)?;

@@ -178,8 +178,8 @@ pub fn fetch(
     arches.into_iter().map(one).collect()
 }
 
-/// Returns the architectures in `arches` that none of the cluster's earlier managers has. The managers in `added` are
-/// ignored.
+/// Returns the architectures in `arches` for which the cluster has no manager yet. The new managers in `added` do not
+/// count.
 pub fn new_architectures(
     context: &Context,
     name: &MachineName,
@@ -218,8 +218,8 @@ fn apply(
     Ok(setup::wait_for_service_account(&client, limit, cancel)?)
 }
 
-/// Waits for machines that have just joined a cluster with Kubernetes. They copy Kubernetes from the other machines by
-/// themselves, unless they are the first of their architecture.
+/// Waits for newly joined machines to become Kubernetes nodes. A new machine normally copies the Kubernetes programs
+/// from the other machines. If it is the first manager of its architecture, this function uploads the programs.
 pub fn add_nodes(context: &Context, name: &MachineName, added: &[MachineName]) -> Result<(), Failure> {
     let Some(record) = installed(context, name)? else { return Ok(()) };
     let (new, old): (Vec<_>, Vec<_>) =

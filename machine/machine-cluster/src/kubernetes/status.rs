@@ -37,8 +37,8 @@ pub(crate) fn published_ports(
     Ok(machine_kubernetes::ports::published(&client.with_timeout(limit))?)
 }
 
-/// Returns the Kubernetes report, or `None` for a cluster without Kubernetes. Without a quorum the API is not queried,
-/// since the lost quorum causes all its problems.
+/// Returns the Kubernetes report, or `None` for a cluster without Kubernetes. If the store has no quorum, the
+/// Kubernetes API is not queried, because any problem there would only be a symptom of the lost quorum.
 pub fn report(
     context: &Context,
     stored: &Cluster,

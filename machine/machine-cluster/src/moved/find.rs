@@ -110,8 +110,8 @@ fn present_holder(context: &Context, machine: &Machine) -> Option<Holder> {
     identity::holder(context, machine, engine::socket_address(host, port).ok()?)
 }
 
-/// Records a machine's confirmed address. Its cluster address changes too if the two were equal. The caller holds the
-/// machine's lock.
+/// Records a machine's confirmed address. If the machine's old address was also its cluster address, the cluster
+/// address changes too. The caller holds the machine's lock.
 pub(super) fn store_address(context: &Context, name: &MachineName, new: Ipv4Addr) -> Result<(), Failure> {
     let machine = Machine::load(context, name)?;
     let old = address::stored(&machine);

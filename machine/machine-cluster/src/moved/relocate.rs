@@ -1,4 +1,5 @@
-//! Takes new addresses from the user, for machines that no search finds, and passes them to all members over ssh.
+//! Handles machines that have moved and cannot be found automatically. The user supplies their new addresses, and this
+//! module passes the addresses to all members over ssh.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;

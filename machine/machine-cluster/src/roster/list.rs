@@ -1,4 +1,5 @@
-//! Defines the machine list that the store and the cache hold, and merges a workstation's changes into it.
+//! Defines a cluster's machine list, and merges a workstation's changes into the list. Both the store and the local
+//! cache hold a copy.
 
 use std::collections::BTreeMap;
 
@@ -53,8 +54,8 @@ pub(super) struct Cache {
 }
 
 impl List {
-    /// Returns the stored list, or the cached list if a restore has rolled the stored list back or replaced it with
-    /// another cluster's list.
+    /// Chooses between the stored list and the cached list. The stored list wins, unless a restore has rolled it back
+    /// or replaced it with another cluster's list.
     pub(super) fn newest(stored: Option<&Self>, cached: Option<&Self>, store_id: u64) -> Self {
         let newest = match (stored, cached) {
             (Some(stored), Some(cached)) if stored.store_id != store_id || stored.serial < cached.serial => {

@@ -24,8 +24,8 @@ use serde_json::{Value, json};
 use crate::connection::{self, Connection};
 use crate::{cluster, keys, kv};
 
-/// The store key that holds the list. It is chosen so that, under the access rules of every release, readers can read
-/// it and workers cannot write it.
+/// The store key that holds the list. The key is chosen to suit the access rules of every release: readers can read it,
+/// and workers cannot write it.
 const KEY: &str = "/_coreos.com/fleet/admin/machines";
 /// The key prefix that maps each machine id to the account in which fleetd authorises the administrators' ssh keys.
 const SSH_ACCOUNTS: &str = "/_rmachine/cluster/public/ssh-account/";
@@ -101,8 +101,8 @@ pub fn log_out(context: &Context, name: &MachineName) -> Result<(), Failure> {
     crate::keyring::remove_all_but_former(&context.store.cluster(name))
 }
 
-/// Returns the name that another workstation gave a machine on creating it. The local name differs if that name was
-/// taken here.
+/// Returns the original name of a machine that another workstation created. If that name was already taken on this
+/// workstation, the machine has a different name here.
 pub fn original_name(context: &Context, name: &MachineName) -> Option<MachineName> {
     records::stored_entry(&context.store.machine(name)).map(|entry| entry.name)
 }
@@ -170,7 +170,7 @@ fn save_cache(context: &Context, name: &MachineName, cache: &Cache) -> Result<()
     )?)
 }
 
-/// Returns the machines that this workstation has not published yet, and that the fleet has removed already.
+/// Returns the machines that were removed from the fleet before this workstation published them in the list.
 fn removed_meanwhile(store: &Connection, known: &Entries, local: &Entries) -> Result<Entries, Failure> {
     let mut removed = Entries::new();
     // A machine that boots from the network is invited again under its id.

@@ -28,9 +28,10 @@ pub(crate) use super::list::Entry;
 use crate::leave::remove_file;
 use crate::{cluster, joined, keys};
 
-/// The file that holds the list entry of a machine that another workstation created, in that machine's directory.
+/// The file in a machine's directory that holds the machine's list entry. It is used for machines created by another
+/// workstation.
 const ENTRY: &str = "listed.json";
-/// The ssh host key's file, in the directory of a machine whose ssh host key was created on this workstation.
+/// The file in a machine's directory that holds its ssh host key, if that key was created on this workstation.
 pub(crate) const HOST_KEY: &str = "ssh_host_ed25519_key";
 const OUR_IMAGE: &str = "hostos";
 
@@ -93,7 +94,8 @@ fn origin(machine: &Machine, member: &Member) -> Origin {
     origin
 }
 
-/// Returns the public half of the login key in a directory, as its type and its data. `None` if ssh-agent has the key.
+/// Reads the login key in a directory, and returns the public key as `TYPE BASE64`. Returns `None` if ssh-agent holds
+/// the key.
 pub(crate) fn public_login_key(directory: &Path) -> Option<String> {
     let line = match LoginKey::parse(&std::fs::read_to_string(directory.join(LOGIN_KEY)).ok()?).ok()? {
         LoginKey::Open(key) => key.public_key().to_string(),
@@ -131,9 +133,9 @@ pub(crate) fn disown(directory: &Path) -> Result<(), Failure> {
         .map_or(Ok(()), |entry| store_entry(directory, &Entry { is_disowned: true, ..entry }))
 }
 
-/// Returns whether a machine that was created here has had its keys replaced by another workstation, so that only the
-/// user's login credential still reaches it. Always returns false for a local machine, which still needs its own
-/// driver.
+/// Returns whether this workstation created a machine, but another workstation has since replaced the machine's keys.
+/// The machine is then reachable only with the user's login credential. Always returns false for a local machine, which
+/// still needs its own driver.
 fn has_lost_keys(context: &Context, name: &MachineName, entry: &Entry) -> bool {
     let is_login = |cluster: MachineName| keys::is_login(&context.store.cluster(&cluster));
     entry.is_disowned
@@ -144,8 +146,8 @@ fn has_lost_keys(context: &Context, name: &MachineName, entry: &Entry) -> bool {
         })
 }
 
-/// Makes the records match the list, and returns the machines that this has changed. A machine that a command is working on is
-/// left to the next sync. The caller holds the cluster's lock.
+/// Updates the records to match the list, and returns the machines whose records changed. If another command is using a
+/// machine, that machine is skipped until the next sync. The caller holds the cluster's lock.
 pub(super) fn follow(
     context: &Context,
     record: &mut Cluster,

@@ -1,7 +1,9 @@
-//! Replaces the CA that an engine trusts on port 2376, which is the CA of the storage path that created its machine.
+//! Replaces the CA that each engine trusts on port 2376. Initially, that CA belongs to the storage path that created
+//! the machine.
 //!
-//! The machines of this storage path get the storage path's new CA. All other machines are reached through fleetd, so
-//! they get a CA whose key is discarded. Containers keep running while an engine restarts.
+//! The machines of this storage path get the storage path's new CA. All other machines are reached through fleetd
+//! instead of port 2376, so they get a CA whose private key is discarded. Containers keep running while an engine
+//! restarts.
 
 use machine_control::failure::Failure;
 use machine_control::joined::{JOINED, Membership, PXE};

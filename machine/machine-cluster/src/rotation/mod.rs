@@ -7,9 +7,9 @@
 //! | `root` | the cluster's CA, and with it the join tokens and all certificates |
 //! | `kubernetes` | its CAs and its service accounts' key |
 //!
-//! Each of these keys gives root access, and with it access to all other keys. An old storage path even fetches a new
-//! CA over ssh automatically, and uses its certificate to authorise its ssh key. The old ssh keys are therefore removed
-//! both before and after the cluster's CA changes.
+//! Each of these keys gives root access, and with it access to all other keys. A storage path with old keys even
+//! regains access automatically. While its ssh key works, it fetches a new CA over ssh. While its certificate works, it
+//! authorises its ssh key again. The old ssh keys are therefore removed both before and after the cluster's CA changes.
 
 mod authorized_keys;
 mod engines;

@@ -98,9 +98,9 @@ pub(super) fn replace_login_key(
     Ok(())
 }
 
-/// Finishes a machine's rotation. Again removes the login keys of storage paths, except the machine's current key, in
-/// case an old storage path has authorised a key during the rotation. Also warns about authorised keys that rmachine
-/// did not add.
+/// Finishes a machine's rotation. An old storage path may have authorised a key during the rotation, so this removes
+/// the storage paths' login keys a second time. The machine's current login key stays. Also warns about authorised keys
+/// that rmachine did not add.
 pub(super) fn finish(rotation: &Rotation<'_>, machine: &Machine, old_keys: &[String]) -> Result<(), Failure> {
     let shell = eventually(rotation.context, LOGIN_TIMEOUT, || shell(machine))?;
     remove_old_keys(machine, &shell, old_keys)?;

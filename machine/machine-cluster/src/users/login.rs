@@ -1,6 +1,6 @@
 //! Exchanges a login token for a user credential. The credential's keys are generated on this workstation.
 //!
-//! The token's secret is sent only to a server that presents a manager certificate from the CA that the token names.
+//! The token names a CA. Before the token's secret is sent, the server must present a manager certificate from that CA.
 //! Otherwise a worker could obtain the secret and log in with it.
 
 use std::path::Path;
@@ -38,7 +38,7 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(30);
 const LONGEST_ANSWER: usize = 1 << 20;
 
 /// Logs in to the cluster `name`, and saves the credential and the cluster's machines in the storage path. With
-/// `force`, replaces an existing login of another user or under another CA.
+/// `force`, replaces an existing login even if it belongs to another user or was issued under another CA.
 pub fn log_in(context: &Context, name: &MachineName, token: &Token, force: bool) -> Result<NewUser, Failure> {
     let lock = cluster::lock(context, name)?;
     let directory = context.store.cluster(name);
@@ -77,9 +77,9 @@ pub fn log_in(context: &Context, name: &MachineName, token: &Token, force: bool)
     Ok(user)
 }
 
-/// Checks that a login may replace the keys of the storage path that created the cluster. That is allowed only after
-/// another workstation has rotated the keys, so this fails if `manager` still has the same CA or belongs to another
-/// cluster.
+/// Checks that a user login may replace this storage path's own keys, which it holds as the cluster's creator. That is
+/// allowed only after another workstation has rotated the keys, so this fails if `manager` still has the same CA or
+/// belongs to another cluster.
 fn check_rotated(context: &Context, name: &MachineName, manager: &Manager) -> Result<(), Failure> {
     let own = CertificateDer::from_pem_file(context.store.cluster(name).join("ca.pem")).map_err(failed)?;
     if own == der(&manager.ca)? {

@@ -135,8 +135,8 @@ pub(crate) fn repeat_removals(context: &Context, cluster: &MachineName) -> Resul
         .map_err(|failure| failure.within("removed users may be back; see `rmachine cluster user ls`"))
 }
 
-/// Warns after a recovery that the users should be reviewed. A user whom another workstation removed may be back,
-/// because only that workstation may still know of the removal.
+/// Advises the operator to review the users after a recovery. The recovery may have undone a user's removal. If another
+/// workstation removed that user, this workstation may not know of the removal.
 pub(crate) fn advise_review(context: &Context, cluster: &MachineName) {
     if list(context, cluster).is_ok_and(|users| !users.is_empty()) {
         eprintln!(

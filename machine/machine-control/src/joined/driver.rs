@@ -133,8 +133,8 @@ impl Driver for Joined {
         Ok(())
     }
 
-    /// Returns the machine's state. Also opens the ports of a running machine, since callers ask for its state before
-    /// they connect.
+    /// Returns the machine's state. If the machine is running, also opens its relay ports on this workstation. That is
+    /// done here because callers query the state before they connect.
     fn state(&self, place: &MachineDir, limit: Duration) -> Result<State, DriverError> {
         let start = Instant::now();
         let state = block_on(async { timeout(limit, self.probe()).await })?.unwrap_or(Ok(State::Timeout))?;

@@ -120,7 +120,8 @@ impl Link {
         Client::new(remote, limit, MAX_RESPONSE)
     }
 
-    /// Renews a user's certificate if that is due, since a user may run nothing but `docker` for months.
+    /// Renews a user's certificate if renewal is due. The link does this itself because a user may run `docker` for
+    /// months without running `rmachine`.
     async fn renew(&self) -> io::Result<()> {
         let keys = Store::at(&self.store).map_err(io::Error::other)?.cluster(&self.member.cluster);
         if !self.member.serves_store || !credential::claim_renewal(&keys) {

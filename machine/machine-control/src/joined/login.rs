@@ -2,8 +2,8 @@
 //!
 //! When a login fails, a short-lived container on the member's engine reads the public host key and authorises our
 //! login key. The connection to the engine is authenticated by the member's certificate. The container runs the
-//! machine's own shell, so no registry is needed. The key of a user who has logged in to the cluster is never
-//! authorised here: fleetd authorises that key, and removes it together with the user.
+//! machine's own shell, so no registry is needed. This module never authorises a cluster user's personal key: fleetd
+//! authorises that key, and removes it together with the user.
 
 use std::io;
 use std::path::Path;
@@ -41,8 +41,9 @@ done
 echo "ssh-ed25519 $(grep -v '^-' /etc/ssh/ssh_host_ed25519_key | base64 -d | tail -c +44 | head -c 51 | base64)"
 "#;
 
-/// If the user has logged in to the member's cluster, makes the user's personal ssh key the member's login key and
-/// returns true. Fails if that user is not an administrator. Without such a login, does nothing and returns false.
+/// Uses the user's personal ssh key as the login key for this member, and returns true. If the user has not logged in
+/// to the member's cluster, does nothing and returns false. Fails if the user has logged in but is not an
+/// administrator.
 pub(crate) fn use_personal_key(machine: &Machine) -> Result<bool, Failure> {
     let Some(member) = Membership::of(&machine.record) else { return Ok(false) };
     let cluster = machine_store::Store::at(&machine.place.store)?.cluster(&member.cluster);

@@ -44,8 +44,9 @@ pub fn needs_file(name: &str) -> bool {
         || name.strip_prefix("uses-").is_some_and(|id| Uuid::try_parse(id).is_ok())
 }
 
-/// Returns the machine with its provider's driver if it is a cloud server that another workstation created. Any other
-/// machine is returned unchanged. Do not save the returned record, since it lacks the other ways to reach the machine.
+/// If the machine is a cloud server that another workstation created, returns it with the provider's driver in place of
+/// `joined`. Any other machine is returned unchanged. Do not save the returned record: it lacks the data with which the
+/// `joined` driver reaches the machine.
 pub fn view(machine: Machine) -> Result<Machine, Failure> {
     let Some(origin) = Membership::of(&machine.record).and_then(|member| member.origin) else {
         return Ok(machine);
@@ -72,7 +73,8 @@ pub fn view(machine: Machine) -> Result<Machine, Failure> {
     ))
 }
 
-/// Returns a setting that would send requests to an endpoint that is neither the provider's nor in `allowed`.
+/// Returns a setting that would send requests to an untrusted endpoint. The trusted endpoints are the provider's own
+/// and those in `allowed`.
 fn other_destination<'a>(data: &'a Value, allowed: &[String]) -> Option<&'a Value> {
     let is_other = |(key, value): &(&String, &Value)| {
         let text = value.as_str().unwrap_or_default();

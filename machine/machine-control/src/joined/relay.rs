@@ -179,7 +179,7 @@ async fn listen(store: &Store, name: &MachineName, preferred: Ports) -> io::Resu
 }
 
 impl Listeners {
-    /// Opens this port, or any free port if it is taken, and returns the number of the opened port.
+    /// Opens `port`, and returns the number of the opened port. If `port` is taken, opens any free port instead.
     async fn add<F>(&mut self, port: u16, route: Route, carry: fn(Route, TcpStream) -> F) -> io::Result<u16>
     where
         F: Future<Output = io::Result<()>> + Send + 'static,

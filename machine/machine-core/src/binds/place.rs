@@ -42,8 +42,9 @@ const MACHINE_TREES: &[&str] = &[
 const RELOCATED: &str = "/mnt/workstation";
 /// The directories inside the machine's trees that hold the user's own files.
 const USER_TREES: &[&str] = &["/run/media", "/run/user"];
-/// System directories. A bind of exactly such a directory refers to the machine. A bind of a path below it refers to
-/// the workstation if that path exists there, or if the path's nearest existing ancestor belongs to the user.
+/// The system directories. Binding one of these directories itself mounts the machine's directory. Binding a path below
+/// it mounts the workstation's path in two cases: the path exists on the workstation, or its nearest existing ancestor
+/// belongs to the user.
 const SYSTEM: &[&str] = &["/etc", "/lib", "/usr", "/var", "/var/lib", "/var/log"];
 
 /// The type of file at a workstation path.
@@ -79,7 +80,8 @@ pub trait Files {
 /// The directories to which a machine has ever had write access, each with the time when that access began.
 pub type Exposed = BTreeMap<PathBuf, SystemTime>;
 
-/// The state of the workstation that decides what a bind mounts. Its paths are free of symbolic links.
+/// The facts about the workstation that determine what a bind mounts. The paths in this struct contain no symbolic
+/// links.
 pub struct Workstation<'a> {
     /// The workstation's file system.
     pub files: &'a dyn Files,
@@ -176,7 +178,8 @@ impl Workstation<'_> {
         }
     }
 
-    /// Returns whether the nearest existing ancestor of a missing path belongs to the user, as `/var/www/shop` may.
+    /// Returns whether the user owns the nearest existing ancestor of a missing path. An example is a project directory
+    /// such as `/var/www/shop`.
     fn is_in_project(&self, path: &Path) -> bool {
         let nearest = path.ancestors().find(|dir| self.files.entry(dir) != Ok(Entry::Missing));
         nearest.is_some_and(|dir| !is_of_the_machine(dir) && self.files.is_own(dir))
@@ -216,8 +219,8 @@ impl Workstation<'_> {
 
     /// Returns each shared directory through which a container may have created this link.
     ///
-    /// A share is ruled out if the link and all directories between the share and the link are older than the share.
-    /// The directories matter because a container could have moved a directory with an old link into place.
+    /// A share is ruled out if the link is older than the share, and so is every directory between the two. The
+    /// directories matter because a container could have moved a directory with an old link into place.
     fn suspects(&self, link: &Path) -> Vec<Suspect<'_>> {
         let around = link.ancestors().skip(1).filter_map(|dir| self.exposed.get_key_value(dir));
         let is_newer = |(dir, since): &(&PathBuf, &SystemTime)| {

@@ -30,8 +30,8 @@ pub struct Part<'a> {
     pub bootstrap: Option<&'a Bootstrap>,
     /// The cluster's token.
     pub token: &'a str,
-    /// Milliseconds between heartbeats. An election starts after ten missed heartbeats, or after as few as five if ten
-    /// would exceed 1.5 s.
+    /// Milliseconds between heartbeats. The election timeout is ten heartbeats or 1.5 s, whichever is shorter, but
+    /// never less than five heartbeats.
     pub heartbeat_ms: u32,
     /// The `key=value` metadata that units can require.
     pub metadata: &'a [String],
@@ -77,8 +77,8 @@ pub fn config(part: &Part<'_>) -> Value {
     config_with(part, "etcd_request_timeout = 5")
 }
 
-/// Returns the member config with longer timeouts, for a machine that often waits seconds for a CPU and must not count
-/// as lost because of that.
+/// Returns the member config with longer timeouts. Use it for a machine that often waits seconds for a CPU, so that the
+/// machine does not count as lost while it waits.
 #[must_use]
 pub fn slow_config(part: &Part<'_>) -> Value {
     config_with(part, "etcd_request_timeout = 15\nagent_ttl = 30s")
@@ -140,8 +140,9 @@ pub fn remove_private_keys(config: &mut Value) -> bool {
     files.len() < count
 }
 
-/// The kvd rules that restrict workers in the store, selected by the organisational unit of a client's certificate. The
-/// rules name keys of fleet's registry, whose tests check that the two stay consistent.
+/// The access rules that restrict workers in the store. kvd selects a client's rules by the organisational unit in its
+/// certificate. The rules name keys of fleet's registry, and the registry's tests check that the rules match those
+/// keys.
 const STORE_RULES: &str = include_str!("../store-rules.json");
 const STORE_RULES_FILE: &str = "/etc/kv-client-cert-rules.json";
 

@@ -231,8 +231,8 @@ impl Session {
         }
     }
 
-    /// Whether the node is visible in several shares. The machine's kernel reports a change only in the share through
-    /// which it was made.
+    /// Returns whether the node is visible in several shares. This matters when the machine changes the file through
+    /// one share, because its kernel does not report the change in the other shares.
     fn is_in_several_shares(&self, id: u64) -> bool {
         let nodes = &self.tree.nodes;
         let names = nodes.get(id).into_iter().flat_map(|node| &node.names);

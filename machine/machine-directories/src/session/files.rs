@@ -320,8 +320,9 @@ impl Window {
 /// write says whether it appends, and the sync flags are dropped because the kernel sends an `FSYNC` after each
 /// synchronous write.
 ///
-/// The machine may have another architecture. The flags used here, `O_EXCL` and `O_APPEND` have the same values on
-/// amd64 and arm64. `O_DIRECTORY`, `O_NOFOLLOW`, `O_DIRECT` and `O_LARGEFILE` do not, and must not be passed on.
+/// The machine may have another architecture. The flags used here have the same values on amd64 and arm64, and so do
+/// `O_EXCL` and `O_APPEND`. However, `O_DIRECTORY`, `O_NOFOLLOW`, `O_DIRECT` and `O_LARGEFILE` differ, and must not be
+/// passed on.
 fn open_flags(flags: u32) -> OFlags {
     OFlags::from_bits_retain(flags) & (OFlags::WRONLY | OFlags::RDWR | OFlags::TRUNC)
 }

@@ -2,9 +2,9 @@
 //!
 //! The machine's kernel checks permissions against one cached owner and mode for each file, and refetches them before
 //! it denies access. When a caller with another uid (neither root nor the user) fetches them, the server reports that
-//! uid as the file's temporary owner. This module calls that a loan. The kernel may apply another thread's reply
-//! between the fetch and the check, so replies that can arrive at that moment grant the other uid access too. Those
-//! replies are not cached, so `stat` does not show their attributes.
+//! uid as the file's temporary owner. This module calls that a loan. Between the fetch and the check, a reply to
+//! another thread may overwrite the cached attributes. Any reply that can arrive at that moment must therefore also
+//! grant access to the temporary owner. Those replies are not cached, so `stat` does not show their attributes.
 
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
@@ -29,8 +29,8 @@ struct Loan {
     uid: u32,
     /// When the temporary owner last did something that the mode allows only to the owner.
     needed: Option<Instant>,
-    /// Whether the temporary ownership has expired. If so, the next reply to the thread that replays changes puts the
-    /// true attributes back into the kernel's cache.
+    /// Whether the temporary ownership has expired. If so, the server sends the true attributes in its next reply to
+    /// the machine's replaying thread, which restores them in the kernel's cache.
     is_due: bool,
 }
 

@@ -45,7 +45,8 @@ pub(crate) struct Mounted {
     /// The virtiofs root directory, which contains the shares. `here` is share number 1.
     pub(crate) root: PathBuf,
     pub(crate) server: Option<Server>,
-    /// The changed paths that the machine is notified of over a serial port, relative to the directory.
+    /// The paths in the change notifications that the machine receives over a serial port. They are relative to the
+    /// shared directory.
     pub(crate) changes: Option<Receiver<String>>,
     /// The number of requests that a program had to wait for.
     pub(crate) round_trips: Arc<AtomicUsize>,

@@ -43,8 +43,8 @@ pub struct Entry<'a> {
     pub port: u16,
     /// The CA's certificate, in PEM.
     pub ca: &'a str,
-    /// The cluster's [`Directory`](crate::Directory), which distinguishes it from a cluster of the same name in another
-    /// storage path.
+    /// The cluster's [`Directory`](crate::Directory). This path distinguishes clusters that have the same name but are
+    /// in different storage paths.
     pub directory: &'a Path,
 }
 
@@ -243,8 +243,10 @@ fn find<'a>(config: &'a Node, list: &str, name: &str) -> Option<&'a Node> {
     config.get(list).items().iter().find(|item| item.get("name").text() == name)
 }
 
-/// Returns whether a context has this name, or a context that is not ours refers to a cluster or user of this name. If
-/// not, entries of this name may be overwritten: they are unused leftovers, such as those of `kubectl config
+/// Returns whether `name` is in use in the kubeconfig. It is in use if a context has that name. It is also in use if a
+/// context not created by rmachine refers to a cluster or user of that name.
+///
+/// Entries with an unused name may be overwritten. They are leftovers, for example from `kubectl config
 /// delete-context`.
 fn is_referred_to(config: &Node, name: &str) -> bool {
     config.get("contexts").items().iter().any(|item| {

@@ -1,8 +1,8 @@
 //! Downloads Kubernetes' server archive, checks it, and unpacks the programs into the storage path's cache.
 //!
-//! The archive is used instead of separate programs because it is about as large, and Kubernetes' release notes list a
-//! hash only for the archive. The default version's archive must match that hash, whichever server it comes from. Other
-//! versions must match the hash that their server publishes.
+//! The programs are not downloaded separately, because Kubernetes' release notes list a hash only for the archive, and
+//! the total size is about the same. The default version's archive must match the hash in the release notes, whichever
+//! server it comes from. Other versions must match the hash that their server publishes.
 
 use std::fs::{self, File};
 use std::io::{self, IsTerminal as _, Read as _, Write as _};

@@ -1,4 +1,5 @@
-//! Finds the programs of one version, in the user's directory or by a download, and the libraries that they need.
+//! Finds the programs of one Kubernetes version and the libraries that they need. The programs come from the user's
+//! directory or are downloaded.
 //!
 //! Machines have no dynamic loader, so a dynamically linked program is copied together with its loader and libraries. A
 //! loader works only with its own C library, so these files all come from one place: the `lib/` directory beside the

@@ -71,8 +71,8 @@ pub struct Emulators {
 }
 
 impl Emulators {
-    /// Finds the emulators. If `RMACHINE_EMULATORS` names a directory, only that directory is searched. Otherwise uses
-    /// the emulators in `/usr/bin`, or downloads Debian's package once if those are missing or unsuitable.
+    /// Finds the emulators. If `RMACHINE_EMULATORS` names a directory, only that directory is searched. Otherwise the
+    /// emulators in `/usr/bin` are used. If they are missing or unsuitable, Debian's package is downloaded and cached.
     pub fn find(host: Arch, store: &Store, cancel: &Cancel) -> Result<Self, DriverError> {
         let directory = match std::env::var_os(VARIABLE).filter(|it| !it.is_empty()) {
             Some(directory) => PathBuf::from(directory),
@@ -104,8 +104,8 @@ impl Emulators {
         if self.host == Arch::Arm64 { "linux/amd64 and linux/386" } else { "linux/arm64 and linux/arm" }
     }
 
-    /// Installs the emulators on a host. This takes effect at once, and replaces handlers of the same names. Running
-    /// containers keep their emulator.
+    /// Installs the emulators on a host. This takes effect at once, and replaces any binfmt_misc handlers that have the
+    /// same names. Running containers keep their emulator.
     pub fn install(&self, shell: &Shell) -> Result<(), DriverError> {
         let guests = guests(self.host);
         for (guest, program) in guests.iter().zip(&self.programs) {

@@ -85,8 +85,8 @@ struct Shares {
 #[derive(Default)]
 struct Table {
     entries: Vec<Entry>,
-    /// The shares that the record lists, each with the id of the entry through which the machine sees it, or the reason
-    /// why it has no entry.
+    /// The shares that the record lists. Each share is paired with the id of the file server entry that serves it, or
+    /// with the reason why it has no entry.
     listed: Vec<(Directory, Result<u32, String>)>,
     next_id: u32,
 }

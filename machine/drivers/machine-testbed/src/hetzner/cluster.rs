@@ -82,7 +82,7 @@ impl HetznerMock {
         })
     }
 
-    /// Returns an error code if a new server is incompatible with the resources that it refers to.
+    /// Checks a new server against the resources that it refers to. Returns an error code if they are incompatible.
     pub(super) fn misfit(&self, server: &Value) -> Option<&'static str> {
         let zone = LOCATIONS.iter().find(|(name, _)| server["location"] == *name).unwrap_or(&LOCATIONS[0]).1;
         let is_private = server["public_net"] == json!({ "enable_ipv4": false, "enable_ipv6": false });

@@ -1,6 +1,6 @@
-//! Injects faults into every request for a machine with `--hostos --cluster`, which also creates shared resources: an
-//! image at EC2, and a firewall and a network at other providers. Each request gets one transient fault, or every fault
-//! with `ALL_FAULTS=1`.
+//! Injects faults into every request that a driver sends for a `--hostos --cluster` machine. With these flags, the
+//! driver also creates shared resources: an image at EC2, or a firewall and a network at other providers. Each request
+//! gets one transient fault. With `ALL_FAULTS=1`, each request is tested with every fault.
 
 use machine_cloud::CloudKind;
 use machine_core::driver::{Driver, DriverError, Protocol};
@@ -62,8 +62,8 @@ fn transient_faults<S: Service>(kind: &dyn DriverKind) {
     }
 }
 
-/// Creates and removes a machine, aborts at request `at`, and then runs the command `next`. Returns the requests sent
-/// before that command.
+/// Creates and removes a machine, aborts at request `at`, and then runs the command `next`. Returns one entry for each
+/// request sent before `next`. An entry is true if its request may change the provider's state.
 fn aborted<S: Service>(kind: &dyn DriverKind, at: usize, next: &str) -> Vec<bool> {
     println!("{next} after request {at}");
     let mock = Mock::<S>::start();
