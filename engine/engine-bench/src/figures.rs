@@ -34,8 +34,8 @@ pub(crate) enum Aim {
     None,
     /// At most this fraction of dockerd's figure.
     AtMostOfDockerd(f64),
-    /// The figure must be at most this multiple of the floor. The floor is the time that the kernel needs for the same
-    /// work without an engine or, for a growth figure, the engine's own time with fewer containers.
+    /// The figure must be at most this multiple of the floor. Usually, the floor is the time that the kernel needs for
+    /// the same work without an engine. For a growth figure, the floor is the engine's own time with fewer containers.
     AtMostOfFloor(f64),
     /// At least this multiple of dockerd's figure.
     TimesDockerd(f64),

@@ -1,9 +1,9 @@
 //! Measures the floor: the time that the kernel needs for the same work without an engine.
 //!
-//! A start without an engine creates cgroups, a network namespace with an interface on a bridge, and an overlay. It
-//! then clones a process, mounts the standard file systems, executes `true` and waits. It does not store or sync a
-//! record, write `/etc/hosts`, mask paths or load a seccomp filter. These omitted steps therefore count as the engines'
-//! overhead.
+//! To start a container without an engine, this module creates cgroups, an overlay, and a network namespace with an
+//! interface on a bridge. It then clones a process, mounts the standard file systems, executes `true` and waits. It
+//! does not store or sync a record, write `/etc/hosts`, mask paths or load a seccomp filter. These omitted steps
+//! therefore count as the engines' overhead.
 
 use std::convert::Infallible;
 use std::fs::{self, File};
@@ -55,8 +55,8 @@ pub(crate) fn write_unsynced(path: &Path, bytes: usize) -> Result<f64> {
     Ok(took)
 }
 
-/// The resources that are set up once for all containers that the benchmark starts without an engine. An engine also
-/// shares resources of these kinds among its containers.
+/// The shared resources for running containers without an engine. The benchmark sets them up only once, because an
+/// engine would also share them among its containers.
 pub(crate) struct BareHost {
     dir: PathBuf,
     network: Network,

@@ -111,7 +111,7 @@ pub(crate) struct Described {
     pub(crate) auto_remove: bool,
 }
 
-/// Builds a container's configuration from the flags. `detached` is true if no stream is attached by default.
+/// Builds a container's configuration from the flags. If `detached` is true, no stream is attached by default.
 pub(crate) fn describe(options: &Options<'_>, detached: bool) -> Result<Described, CliError> {
     let args = options.args();
     let (image, command) = args.split_first().ok_or_else(|| CliError::Usage("no image is named".into()))?;

@@ -62,7 +62,8 @@ pub(crate) fn mount(spec: &str, options: &Options<'_>) -> Result<Value, CliError
     }
 }
 
-/// Splits the `-v` flags into those with a source (bind mounts and named volumes) and anonymous volumes.
+/// Splits the `-v` flags into two groups. The first has the bind mounts and named volumes, and the second has the
+/// anonymous volumes.
 pub(crate) fn volumes(specs: &[String]) -> Result<(Vec<String>, Map<String, Value>), CliError> {
     let mut binds = Vec::new();
     let mut anonymous = Map::new();

@@ -1,6 +1,7 @@
 //! `stats`: shows the resource usage of containers, once or every second.
 //!
-//! The live view requests one sample per container at a time, and compares it with the previous sample.
+//! At each refresh, the live view requests one sample for each container, and compares it with that container's
+//! previous sample.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

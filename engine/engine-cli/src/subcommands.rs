@@ -1,4 +1,5 @@
-//! The table of subcommands. This file has those for containers and images, and its submodules have the rest.
+//! The table of subcommands. This file defines the subcommands for containers and images, and its submodules define the
+//! rest.
 
 mod converge;
 mod more;
@@ -74,8 +75,8 @@ fn no_trunc() -> Arg {
     flag("no-trunc", None, "Don't truncate output")
 }
 
-/// Defines the content trust flag, which has no effect. Signatures are never verified, which matches the flag's
-/// default.
+/// Defines `--disable-content-trust`, which is accepted but has no effect. This client never verifies signatures, as if
+/// the flag always had its default value of true.
 fn trust() -> Arg {
     flag("disable-content-trust", None, "Skip image verification").default_value("true").hide(true)
 }

@@ -43,8 +43,8 @@ pub(crate) struct Signals {
 }
 
 impl Signals {
-    /// Blocks the signals until [`Signals::pass_on`]. Call it before starting any thread, so that all threads inherit
-    /// the mask.
+    /// Blocks the signals that the client will forward, so that they stay pending until [`Signals::pass_on`]. Call this
+    /// before starting any thread, so that all threads inherit the signal mask.
     pub(crate) fn hold(tty: bool, proxy: bool) -> Signals {
         let mut set = SigSet::empty();
         if tty {
@@ -66,7 +66,8 @@ impl Signals {
         Signals { set }
     }
 
-    /// Forwards signals to a container and terminal size changes to the `resize` endpoint until the client exits.
+    /// Starts a thread that runs until the client exits. The thread forwards signals to the container, and reports each
+    /// change of the terminal's size to the `resize` endpoint.
     pub(crate) fn pass_on(self, client: &Client, id: &str, resize: String) {
         let client = client.clone();
         let id = escape(id);

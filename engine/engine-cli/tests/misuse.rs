@@ -1,4 +1,4 @@
-//! Tests of the program that need no engine: help, and the messages and exit codes of usage errors.
+//! Tests the client's help, and the messages and exit codes of its usage errors. These tests need no engine.
 
 use std::process::Command;
 

@@ -39,7 +39,8 @@ impl Filters {
         !self.has(key) || self.values(key).any(fits)
     }
 
-    /// Whether a value of the filter `key` matches one of `names`, as a regular expression or a substring.
+    /// Whether any value of the filter `key` matches one of `names`. Each value is used as a regular expression, or as
+    /// a substring if it is not a valid expression.
     pub fn matches_name(&self, key: &str, names: &[&str]) -> bool {
         self.any(key, |value| match regex::Regex::new(value) {
             Ok(pattern) => names.iter().any(|n| pattern.is_match(n)),

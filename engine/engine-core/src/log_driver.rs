@@ -180,8 +180,8 @@ impl Destination {
     }
 }
 
-/// Converts a key such as `com.example.tier` to the field name `COM_EXAMPLE_TIER`. Names with a leading underscore are
-/// reserved for journald.
+/// Converts a key such as `com.example.tier` to the field name `COM_EXAMPLE_TIER`. Leading underscores are removed,
+/// because journald reserves names that start with an underscore.
 fn field_name(key: &str) -> String {
     let name = key.to_ascii_uppercase().replace(|c: char| !c.is_ascii_alphanumeric(), "_");
     name.trim_start_matches('_').to_owned()

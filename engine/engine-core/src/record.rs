@@ -61,8 +61,8 @@ impl Record {
             && (self.state.finished_at != 0 || !self.state.error.is_empty())
     }
 
-    /// Copies the results of network setup into this record. `from` is the working copy of the record that the setup
-    /// changed.
+    /// Copies the results of network setup into this record. The setup works on a copy of the record, which is passed
+    /// as `from`.
     pub fn set_network(&mut self, from: &Record) {
         self.networks.clone_from(&from.networks);
         self.ports.clone_from(&from.ports);

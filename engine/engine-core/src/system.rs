@@ -20,7 +20,8 @@ pub trait System {
     fn hostname(&self) -> String;
 }
 
-/// A fake host with two CPUs and cgroup v2 without `pids`, where every path exists except below `/missing`.
+/// A fake host. It has two CPUs, and uses cgroup v2 without the `pids` controller. Every path exists, except for paths
+/// below `/missing`.
 #[cfg(test)]
 pub(crate) struct FakeSystem;
 

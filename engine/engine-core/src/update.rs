@@ -65,7 +65,8 @@ impl Update {
         Ok((host, warnings))
     }
 
-    /// Finds a CPU limit in the update that conflicts with another kind of CPU limit that is already set.
+    /// Finds a conflict between the update's CPU limits and the container's current limits. `NanoCPUs` cannot be
+    /// combined with a CPU period or quota. Returns the names of the new limit and the current limit.
     fn cpu_conflict(&self, host: &HostConfig) -> Option<(&'static str, &'static str)> {
         match () {
             () if host.nano_cpus > 0 && self.cpu_period > 0 => Some(("CPU Period", "NanoCPUs")),

@@ -1,4 +1,4 @@
-//! The list and status calls for sandboxes and containers, which make up nine in ten calls. They read no files and
+//! The list and status calls for sandboxes and containers. They make up nine in ten CRI calls. They read no files and
 //! never wait.
 
 use std::collections::BTreeMap;

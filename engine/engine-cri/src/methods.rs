@@ -9,8 +9,8 @@ use prost::Message;
 
 use crate::{Cri, Result, cadvisor, containers, images, listing, proto, sandboxes, stats, status, streaming};
 
-/// The name prefixes of the calls that run to completion even if the client cancels them, so that no change is left
-/// half done.
+/// The name prefixes of calls that make changes. These calls run to completion even if the client cancels them, so that
+/// no change is left half done.
 const CHANGES: [&str; 5] = ["Run", "Create", "Start", "Stop", "Remove"];
 
 pub(crate) async fn answer(cri: Arc<Cri>, call: Call) -> Result<()> {

@@ -25,7 +25,8 @@ pub(crate) struct Network {
     current: Mutex<Option<Arc<PodNetwork>>>,
 }
 
-/// Checks that pods can get a network. Also takes over the addresses and ports of the previous engine process's pods.
+/// Checks that pods can get a network. If the previous engine process left pods behind, also takes over their addresses
+/// and ports.
 pub(crate) async fn check(cri: &Arc<Cri>) -> Result<()> {
     let cri = cri.clone();
     spawn_blocking(move || open(&cri)?.check().map_err(|error| failed(&error))).await?

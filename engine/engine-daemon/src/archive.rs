@@ -222,8 +222,8 @@ fn meets_runtime(live: &SafeRoot, path: &str) -> bool {
     is_top || matches!(kind, PROC | SYSFS) || found("/dev").is_some_and(|dev| dev.1 == device)
 }
 
-/// Checks that a client may write to a directory. It examines the file system of the open directory, not the path, so a
-/// symbolic link cannot bypass it.
+/// Checks that a client may write to a directory. A symbolic link cannot bypass this check, because the file system is
+/// identified from the open directory instead of a path.
 fn check_writable(root: &SafeRoot, directory: BorrowedFd<'_>, readonly_rootfs: bool) -> Result<()> {
     let top = open_dir(root, Path::new("/"))?;
     let device =

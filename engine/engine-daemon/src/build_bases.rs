@@ -2,8 +2,8 @@
 //!
 //! BuildKit does not tag the base images that it pulls, and its `--pull` leaves the user's tags unchanged. This engine
 //! does tag base images, so `--pull` must update the tags that builds created. Otherwise the next build would use the
-//! old base again. A file records the image ID of each such tag. If the tag now points to a different image, it counts
-//! as the user's tag.
+//! old base again. When a build creates a tag, it records the image's ID in a file. If the tag later points to a
+//! different image, the tag is treated as belonging to the user.
 
 use std::path::PathBuf;
 use std::{fs, io};

@@ -103,8 +103,8 @@ impl Daemon {
         }
     }
 
-    /// Waits until the exited `--rm` containers for which `uses` returns true are removed, so that they no longer keep
-    /// a volume or image in use. Gives up on a container if its removal fails or takes longer than `REMOVAL`.
+    /// Waits for the removal of exited `--rm` containers, so that they no longer keep a volume or image in use. `uses`
+    /// selects the containers to wait for. Gives up on a container if its removal fails or takes longer than `REMOVAL`.
     pub(crate) async fn finish_removals(&self, uses: impl Fn(&Record) -> bool) {
         let all = self.containers.all();
         for container in all.into_iter().filter(|c| uses(&c.record())) {

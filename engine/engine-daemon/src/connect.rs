@@ -198,8 +198,8 @@ impl Daemon {
         })
     }
 
-    /// Removes a container from a network. After a failure, the container stays a member only if its interface remains.
-    /// Blocking.
+    /// Removes a container from a network. If this fails, the container stays in the network only if its interface
+    /// still exists. Blocking.
     fn leave(&self, container: &Container, network: &NetRecord, alive: bool) -> Result<()> {
         let left = if alive { self.leave_running(container, &network.name) } else { Ok(()) };
         let mut record = container.record();

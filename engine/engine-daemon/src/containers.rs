@@ -30,10 +30,11 @@ pub(crate) struct Containers {
 #[derive(Default)]
 struct Inner {
     by_id: BTreeMap<String, Arc<Container>>,
-    /// The container ID for each name. A name is reserved from before its container's creation until its removal.
+    /// The container ID for each name. A name is reserved before the container is created, and released when the
+    /// container is removed.
     names: HashMap<String, String>,
-    /// For each container, the IDs of the containers that were created with a link to it. This index saves a search
-    /// when the container starts.
+    /// Maps each link target to the IDs of the containers that were created with a link to it. This index saves a
+    /// search when the target starts.
     linking: HashMap<String, BTreeSet<String>>,
 }
 

@@ -76,8 +76,8 @@ impl Daemon {
     /// Sets the mode of a tmpfs to the mode of the directory that it covers, unless the user gave a mode. This keeps
     /// `--tmpfs /run` from being world-writable. Mounts in `/dev`, `/proc` and `/sys` are left unchanged.
     ///
-    /// It must run when the container is created. Later the mount point always exists, so there is no way to tell
-    /// whether the directory came from the image.
+    /// This function must run when the container is created. Later the mount point always exists, so there is no way to
+    /// tell whether the directory came from the image.
     pub(super) fn inherit_mode(&self, id: &str, mount: &mut Mounted) -> Result<()> {
         let has_mode = mount.data.split(',').any(|option| option.starts_with("mode="));
         let is_of_image =

@@ -1,7 +1,7 @@
 //! Creates containers. A request is validated, completed and stored on disk before it is answered.
 //!
-//! Creating a container waits up to five seconds for a new image and newly populated volumes to be synced to disk, so
-//! that an acknowledged container survives a power cut.
+//! An acknowledged container should survive a power cut. If its image is new or its volumes were just populated, the
+//! engine therefore waits up to five seconds for that data to reach the disk.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
@@ -25,8 +25,8 @@ use super::container::Container;
 use super::images::image_to_run;
 use super::{BoxFuture, Daemon};
 
-/// How long creating a container waits for a new image, and for the volumes populated from that image, to be synced to
-/// disk.
+/// How long the engine waits for data to reach the disk when it creates a container. The wait covers a new image and
+/// any volumes that were populated from the image.
 const DATA_SYNC: Duration = Duration::from_secs(5);
 
 /// The file systems that must be synced because a volume on them was just populated. Each is identified by one of its
@@ -255,8 +255,8 @@ impl Daemon {
         Ok(was_filled.then_some(to_sync))
     }
 
-    /// Creates the requested working directory, so that files can be copied there before the first start. An image's
-    /// own working directory already exists.
+    /// Creates the working directory that the client requested, so that files can be copied there before the first
+    /// start. This is not needed if the working directory comes from the image, because that directory already exists.
     fn create_working_dir(&self, id: &str, path: &str) -> Result<()> {
         let Some(writable) = self.store.writable(id) else { return Ok(()) };
         let mounts_dir = self.container_dir(id).join("mounts");

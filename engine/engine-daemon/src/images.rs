@@ -176,8 +176,8 @@ impl Daemon {
         })
     }
 
-    /// Writes an archive of `items`, which [`Store::plan_save`] found for `names`, on a separate thread. The thread
-    /// ends when the archive is complete or the pipe's reader is dropped.
+    /// Starts a thread that writes an archive of `items`. `items` is the result of [`Store::plan_save`] for `names`.
+    /// The thread ends when the archive is complete or the pipe's reader is dropped.
     pub fn save_images(&self, names: &[String], items: Vec<SaveItem>, mut out: PipeWriter) {
         let store = self.store.clone();
         let ids: Vec<_> =

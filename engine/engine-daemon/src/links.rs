@@ -149,8 +149,8 @@ impl Daemon {
         self.refresh_link_rules(container)
     }
 
-    /// Closes the firewall openings for links to a container that has lost its address, so that linked containers
-    /// cannot reach the next owner of that address.
+    /// Closes the firewall openings for links to `container`, which has lost its address. Otherwise, the linked
+    /// containers could reach the next owner of that address.
     pub(crate) fn close_links_to(&self, container: &Container) {
         if !self.config.icc {
             self.refresh_linked(container);

@@ -1,4 +1,5 @@
-//! The process that sends the output of one run of a container to journald or a syslog server.
+//! The log forwarder, a process that sends a container's output to journald or a syslog server. Each run of a container
+//! gets its own forwarder.
 //!
 //! The forwarder follows the files that the shim writes for `docker logs`. These files act as a buffer, so the
 //! container never waits for a server and the shim is the same for every driver. Like the shim, the forwarder outlives

@@ -162,8 +162,8 @@ fn host_resolver() -> Resolver {
     resolver
 }
 
-/// Returns the host's resolver settings with systemd-resolved replaced by its upstream servers, because containers
-/// cannot reach the host's loopback.
+/// Returns the host's resolver settings. If the only name server is systemd-resolved, returns its upstream servers
+/// instead, because containers cannot reach systemd-resolved on the host's loopback.
 fn resolver_without_stub() -> Resolver {
     let host = host_resolver();
     if host.servers != [IpAddr::from([127, 0, 0, 53])] {

@@ -291,8 +291,9 @@ impl Networks {
     }
 }
 
-/// Returns the configured address ranges, with Docker's default for a family that has none. The IPv6 default is a
-/// unique local range derived from the engine's ID, so that two engines rarely collide.
+/// Returns the configured address ranges. If an address family has no configured range, Docker's default is added for
+/// that family. The IPv6 default is a unique local range. It is derived from the engine's ID, so that the ranges of two
+/// engines rarely collide.
 fn sources(config: &Config) -> Result<Vec<Source>> {
     let given = config.address_pools.iter();
     let mut all: Vec<Source> =

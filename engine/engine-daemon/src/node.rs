@@ -30,8 +30,8 @@ impl Daemon {
         })
     }
 
-    /// Removes this machine's tasks from this machine's load balancers. The load balancers keep running without an
-    /// agent, so they would otherwise keep sending connections to those tasks.
+    /// Removes this machine's tasks from this machine's load balancers. The load balancers keep running after the swarm
+    /// agent stops. Without this call, they would keep sending connections to those tasks.
     pub fn drain_swarm_tasks(self: &Arc<Self>) -> BoxFuture<'_, Result<()>> {
         Box::pin(async move {
             self.networks.are_up().await;

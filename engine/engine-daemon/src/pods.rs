@@ -1,9 +1,9 @@
 //! The engine services that Kubernetes pods use. engine-cri owns the pods' records and life cycle.
 //!
 //! Pods share the runtime and the image store with Docker's containers, but are managed separately. The engine knows
-//! only the pods' IDs (the files in [`Daemon::pod_records`]), which images they use, and which images only pods have
-//! pulled. kubelet may garbage-collect an image only if nothing but pods pulled it. An image can no longer be collected
-//! once it is pulled, loaded or tagged through the Docker API.
+//! only three things about pods: their IDs (the files in [`Daemon::pod_records`]), the images that they use, and the
+//! images that were pulled solely for pods. kubelet may garbage-collect only this last group of images. An image can no
+//! longer be collected once it is pulled, loaded or tagged through the Docker API.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;

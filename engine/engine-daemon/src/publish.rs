@@ -21,8 +21,8 @@ pub(crate) struct Target {
 }
 
 impl Target {
-    /// Returns the container address to which connections to `host_ip` are forwarded, or `None` if the container is
-    /// unreachable from that host address.
+    /// Returns the container address that receives the connections made to `host_ip`. Returns `None` if the container
+    /// is unreachable from that host address.
     fn behind(&self, host_ip: IpAddr) -> Option<(IpAddr, String)> {
         let v4 = || self.ipv4.as_ref().map(|(address, bridge)| (IpAddr::V4(*address), bridge.clone()));
         let v6 = || self.ipv6.as_ref().map(|(address, bridge)| (IpAddr::V6(*address), bridge.clone()));
@@ -33,8 +33,8 @@ impl Target {
         }
     }
 
-    /// Returns those host addresses of a port binding through which the container can be reached. The other addresses
-    /// are skipped without an error, because they may become usable when the container joins another network.
+    /// Returns the host addresses to use for a port binding. An address is skipped if it cannot reach the container.
+    /// That is not an error, because the address may become usable when the container joins another network.
     fn host_ips(&self, named: Option<IpAddr>) -> Vec<IpAddr> {
         let all = || {
             let v6 = engine_net::dual_stack::has_ipv6().then_some(IpAddr::V6(Ipv6Addr::UNSPECIFIED));
@@ -46,8 +46,8 @@ impl Target {
     }
 }
 
-/// Reserves the host ports that a container requests, keeps those it already has, and releases the rest. On failure,
-/// `published` keeps the previous ports.
+/// Reserves the host ports that a container requests. Existing reservations are kept if they are still requested, and
+/// released otherwise. On failure, `published` keeps the previous ports.
 pub(crate) fn publish(
     ports: &Ports,
     record: &Record,

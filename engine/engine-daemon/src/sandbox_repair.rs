@@ -2,8 +2,8 @@
 //!
 //! The kernel's state changes before the record is saved. In between, a [`Journal`] lists the added and deleted
 //! interfaces by name and MAC address, and a repair touches only those interfaces. A journal may be left behind if the
-//! record cannot be written. Because it includes the MAC addresses, it never matches an interface that the user adds
-//! later, even under the same name.
+//! record cannot be written. If the user later adds an interface with the same name, the leftover journal does not
+//! match that interface, because the MAC address differs.
 
 use std::collections::BTreeSet;
 use std::io;

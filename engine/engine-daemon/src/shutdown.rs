@@ -82,8 +82,8 @@ impl Daemon {
         })
     }
 
-    /// Waits until the swarm agent has begun to stop each of `tasks`, or until the host's own fleetd is gone. The host
-    /// stops that fleetd at the same time as the engine.
+    /// Waits until the swarm agent has begun to stop each of `tasks`. Also returns once the host's own fleetd is gone.
+    /// During a shutdown, the host stops its fleetd and the engine at the same time.
     async fn until_agent_stops(&self, tasks: &[Arc<Container>]) {
         let is_untouched = |task: &Arc<Container>| {
             let record = task.record();
@@ -140,7 +140,8 @@ fn would_wait_in_vain(record: &Record) -> bool {
     record.config.stop_timeout.is_none() && cannot_react(record.state.pid(), number)
 }
 
-/// Whether a container's first process has no way to react to a signal, so that waiting for it gains nothing.
+/// Whether a container's first process has no way to react to a signal. If so, there is no point in waiting for the
+/// process to exit.
 #[must_use]
 pub fn cannot_react(pid: i32, signal: i32) -> bool {
     let read = |name| std::fs::read_to_string(format!("/proc/{pid}/{name}")).ok();

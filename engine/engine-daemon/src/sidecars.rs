@@ -14,8 +14,9 @@ use super::container::Container;
 use super::{Daemon, blocking};
 
 impl Container {
-    /// Marks the container's network as joined by another container. Call this before fetching the container's program.
-    /// If the container exits concurrently, either the fetch then fails or the clean-up sees the mark.
+    /// Marks this container's network as joined by another container. Call this before calling `program()` on this
+    /// container. The order matters if the container exits concurrently: either `program()` then returns `None`, or the
+    /// clean-up sees the mark.
     pub(crate) fn expect_sidecars(&self) {
         self.may_have_sidecars.store(true, Ordering::SeqCst);
     }

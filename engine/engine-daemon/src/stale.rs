@@ -1,8 +1,8 @@
 //! Removes connection tracking entries whose destination is no longer valid.
 //!
-//! When a published UDP port moves to another container, a client that keeps sending would stay with the old
-//! destination, so its conntrack entry is deleted. That takes a few milliseconds, so a background task does it, in one
-//! batch for all ports that have moved.
+//! When a published UDP port moves to another container, an active client's conntrack entry would keep directing its
+//! packets to the old container. The entry must therefore be deleted. Deleting takes a few milliseconds, so a
+//! background task handles all moved ports in one batch.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, UdpSocket};

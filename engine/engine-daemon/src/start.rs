@@ -48,8 +48,8 @@ impl Daemon {
         });
     }
 
-    /// Sets up and starts a container. The caller holds the lifecycle lock, so the record can be copied once and that
-    /// copy used for all steps.
+    /// Sets up and starts a container. The caller holds the lifecycle lock, so all steps can work from a single copy of
+    /// the record.
     async fn launch(self: &Arc<Self>, container: &Arc<Container>) -> Result<()> {
         let record = container.record().clone();
         let outcome = self.set_up_and_run(container, record).await;

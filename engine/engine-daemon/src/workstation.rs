@@ -91,8 +91,8 @@ pub(crate) struct Link {
     next_claim: AtomicU64,
     /// Signals that a claim got no answer, so that its container needs a review.
     unanswered: Notify,
-    /// The containers that a port review has stopped and that have not been reported yet, by name, each with the
-    /// reason. The lock is held during a review.
+    /// Maps the name of each container that a port review stopped to the reason. An entry is removed once it has been
+    /// reported. The lock is held during a review.
     stopped: Mutex<BTreeMap<String, String>>,
 }
 
@@ -117,7 +117,8 @@ impl Link {
 }
 
 impl Daemon {
-    /// Attaches a companion until the receiver is dropped. The future keeps the status current, and never ends.
+    /// Attaches a workstation's companion process, and returns a status receiver and a future. The companion stays
+    /// attached until the receiver is dropped. The future keeps the status up to date, and never completes.
     pub fn attach_workstation(self: &Arc<Self>) -> (watch::Receiver<Status>, BoxFuture<'_, ()>) {
         let status = self.workstation.status.subscribe();
         self.workstation.was_attached.send_replace(true);
@@ -127,8 +128,8 @@ impl Daemon {
         (status, Box::pin(work))
     }
 
-    /// Delivers a companion's answer to a port claim. The answer is ignored if the starting container that made the
-    /// claim is no longer waiting.
+    /// Delivers a companion's answer to a port claim. A container makes the claim while it starts. If the container is
+    /// no longer waiting, the answer is ignored.
     pub fn answer_claim(&self, answer: Answer) {
         // Under the status's lock, since answers share a temporary file.
         self.workstation.status.send_if_modified(|status| {
@@ -146,8 +147,8 @@ impl Daemon {
         });
     }
 
-    /// Waits until the ports of the containers that started with the engine have been reviewed. Returns the containers
-    /// that were stopped, each with the reason.
+    /// Waits for the port review of the containers that started with the engine. Returns the containers that the review
+    /// stopped, each with the reason.
     pub fn await_review(self: &Arc<Self>) -> BoxFuture<'_, BTreeMap<String, String>> {
         Box::pin(async move {
             if !self.unchecked().is_empty() {

@@ -28,7 +28,8 @@ pub fn write<T: Serialize>(path: &Path, value: &T, survive: Survive) -> io::Resu
     replace_file::replace(path, serde_json::to_vec(value)?, 0o666, durability)
 }
 
-/// Replaces several files in `dir` so that they survive a power cut. This takes little longer than syncing one file.
+/// Replaces several files in `dir` so that they survive a power cut. The files are synced together, which takes only
+/// slightly longer than syncing one file.
 pub fn write_all<T: Serialize>(dir: &Path, values: &[(String, T)]) -> io::Result<()> {
     let temporary = |name: &str| dir.join(name).with_extension("new");
     let mut files = Vec::new();

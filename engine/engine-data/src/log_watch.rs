@@ -1,4 +1,4 @@
-//! Lets a reader that follows a log sleep until the log changes.
+//! Notifies log followers of changes, so that they can sleep while the log is idle.
 //!
 //! All log followers in a process share one inotify instance, because the root user's quota of instances is small and
 //! containers count against that quota too. A watch fires once and is renewed after a pause, so watching a busy log

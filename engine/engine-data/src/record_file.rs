@@ -1,8 +1,8 @@
-//! Stores a container's record on disk. The file is replaced at each state change, but is rarely synced.
+//! Stores a container's record on disk. The file is replaced at each state change, usually without waiting for a sync.
 //!
-//! A file that replaced another without a sync can be empty after a power cut. The last synced version is therefore
-//! kept until the new version is synced, which happens in the background soon after each change. A container whose
-//! creation was acknowledged always survives a power cut, and loses at most its latest state changes.
+//! If a file is replaced without a sync, a power cut can leave it empty. The last synced version is therefore kept
+//! until the new version is synced, which happens in the background soon after each change. Once a container's creation
+//! has been acknowledged, the container always survives a power cut, and loses at most its latest state changes.
 
 use std::fs::File;
 use std::io;
@@ -19,7 +19,8 @@ use crate::durable::{self, Survive};
 const NAME: &str = "container.json";
 /// The file with the last synced version, which exists while the current version is unsynced.
 const SYNCED: &str = "container.synced.json";
-/// The delay between a change and its sync, so that one sync covers a start and a quick exit.
+/// The delay between a change to the record and its sync. If a container starts and quickly exits, the delay lets one
+/// sync cover both changes.
 const DELAY: Duration = Duration::from_millis(500);
 /// Serialises background syncs, because each one flushes the disk's cache.
 static BACKGROUND: Semaphore = Semaphore::const_new(1);

@@ -187,7 +187,8 @@ impl Filesystem {
     }
 }
 
-/// Whether a path is a mount point. Uses the mount table, because accessing the directory would contact its server.
+/// Whether a path is a mount point. Uses the mount table, because accessing a network mount would contact its file
+/// server.
 fn is_mount_point(path: &Path) -> bool {
     let parent = path.parent().and_then(|parent| parent.canonicalize().ok()).unwrap_or_default();
     let real = parent.join(path.file_name().unwrap_or_default());

@@ -1,8 +1,8 @@
-//! Implements the local volume driver. A volume is a directory in the data root that outlives containers, or a
-//! filesystem that is mounted there while it is in use.
+//! Implements the local volume driver. A volume is a directory in the data root, and outlives containers. A volume can
+//! also specify a filesystem, which is mounted on that directory while the volume is in use.
 //!
 //! The table of volumes also lists the containers that refer to each volume. A volume can therefore be looked up and
-//! referenced in one atomic step. Likewise, it can be checked for being unused and removed in one step.
+//! referenced in one atomic step. Likewise, one atomic step checks that a volume is unused and removes it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -72,7 +72,8 @@ pub struct Volumes {
 #[derive(Default)]
 struct Table {
     entries: BTreeMap<String, Entry>,
-    /// Pairs of a volume's name and the ID of a container that mounts it, whether running, stopped or being created.
+    /// Records which containers mount which volumes, as (volume name, container ID) pairs. A container counts whether
+    /// it is running, stopped or still being created.
     references: BTreeSet<(String, String)>,
 }
 
@@ -86,8 +87,8 @@ impl Table {
 #[derive(Default)]
 struct Entry {
     volume: Volume,
-    /// The container that the volume was created for. Cleared when another request names the volume, so that the volume
-    /// is kept if that container's creation is rolled back.
+    /// The container that the volume was created for. Rolling back that container's creation also removes the volume.
+    /// If another request names the volume, this field is cleared, so that the volume survives the rollback.
     created_for: Option<String>,
     filling: Arc<Mutex<()>>,
 }

@@ -1,6 +1,7 @@
 //! Random ids and names.
 
-/// Generates 64 hex digits whose short form is not all decimal, so that it cannot be mistaken for a number.
+/// Generates a random ID of 64 hex digits. The first 12 digits always include a letter, so that the short ID cannot be
+/// mistaken for a number.
 pub fn id() -> String {
     loop {
         let id = hex::encode(rand::random::<[u8; 32]>());

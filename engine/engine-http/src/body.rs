@@ -16,7 +16,7 @@ use crate::head::Framing;
 
 /// The maximum length of a trailer, or of a chunk's size line including extensions.
 const MAX_LINE: usize = 4096;
-/// The minimum size of a read that bypasses the buffer, which avoids an extra copy of large bodies.
+/// The size from which a read bypasses the buffer. Bypassing the buffer avoids an extra copy of large bodies.
 const DIRECT: usize = 16 * 1024;
 
 /// The reading end of a connection, with a buffer of the bytes that have been read but not yet consumed.

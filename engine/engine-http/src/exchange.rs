@@ -21,8 +21,8 @@ const WRITE_LIMIT: Duration = Duration::from_secs(300);
 const READ_AHEAD: usize = 64 * 1024;
 /// How long to wait for a client to read the response headers of a hijacked connection before the raw stream begins.
 const HEAD_LIMIT: Duration = Duration::from_millis(500);
-/// The fixed delay after sending the response headers of a hijack, on transports that cannot detect whether the client
-/// has read them.
+/// How long to pause after sending the response headers of a hijack. This fixed pause is used if the transport cannot
+/// detect whether the client has read the headers.
 const HEAD_GRACE: Duration = Duration::from_millis(3);
 
 /// The state of the connection after an exchange.
@@ -66,8 +66,7 @@ impl Hijacked {
 /// Waits until the client has read the response head of a hijack.
 ///
 /// Docker's Python SDK reads the head through a buffer, but then reads the stream directly from the socket, so it loses
-/// stream data that arrives together with the head. dockerd does not trigger this bug only because it is slower to send
-/// that data.
+/// stream data that arrives together with the head. dockerd avoids this bug merely by being slower to send the data.
 pub struct HeadRead {
     pending: Option<Option<Drained>>,
 }
@@ -211,8 +210,8 @@ impl Exchange {
         }
     }
 
-    /// Waits until the task that took the body drops it. The reading end is reclaimed only if the body was read
-    /// completely.
+    /// If a task has taken the request body, waits until that task drops the body. The connection's reading end is
+    /// reclaimed only if the body was read completely.
     async fn take_body_back(&mut self) {
         let (None, Some(back)) = (&self.body, &mut self.back) else { return };
         let returned = back.await;

@@ -16,7 +16,7 @@ use crate::exchange::{Exchange, Outcome, write};
 use crate::head::{Head, HeadError};
 use crate::{BoxRead, BoxWrite, Drained};
 
-/// The maximum bytes of an unread body that are discarded in order to keep the connection alive.
+/// The maximum number of unread body bytes that the server discards in order to keep the connection alive.
 const DRAIN_LIMIT: u64 = 256 * 1024;
 
 /// The time that a client that is still sending gets to read its response.

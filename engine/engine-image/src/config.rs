@@ -1,4 +1,4 @@
-//! An image's configuration: the JSON whose digest is the image's ID, as Docker 20.10 writes it.
+//! An image's configuration, in the JSON format that Docker 20.10 writes. The digest of this JSON is the image's ID.
 //!
 //! The types here are used to read configurations and to create new images. They drop unknown fields, which are
 //! preserved only in an image's stored JSON.
@@ -52,8 +52,9 @@ impl ImageConfig {
         }
     }
 
-    /// Returns a copy with a history entry for each layer, for use as a base image. An image may have no history at
-    /// all, but a history that covered only the layers added by a build would be invalid.
+    /// Returns a copy with a history entry for each layer, for use as a base image. An image without a history is
+    /// valid, but an image with a partial history is not. The base's missing entries must therefore be filled in before
+    /// a build adds its own.
     #[must_use]
     pub fn with_full_history(&self) -> ImageConfig {
         let mut config = self.clone();

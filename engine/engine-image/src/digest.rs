@@ -43,8 +43,8 @@ impl Digest {
         hasher.finish()
     }
 
-    /// Whether this is the digest of an empty tar. This identifies a step that changed no file, for which no layer is
-    /// created.
+    /// Whether this is the digest of an empty tar. A build step has this digest if it changed no files, and the step
+    /// then gets no layer.
     pub fn is_of_nothing(&self) -> bool {
         *self == Self::of(&EMPTY_TAR)
     }
@@ -118,8 +118,8 @@ impl<'de> Deserialize<'de> for Digest {
     }
 }
 
-/// An incremental SHA-256 hasher. It uses ring's assembly, and so the CPU's SHA instructions, at any optimisation
-/// level.
+/// An incremental SHA-256 hasher. It is based on ring's assembly code, so it uses the CPU's SHA instructions at any
+/// optimisation level.
 #[derive(Clone)]
 pub struct Hasher {
     context: ring::digest::Context,

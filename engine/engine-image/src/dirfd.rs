@@ -20,7 +20,8 @@ const LINKS: usize = 40;
 /// directories arbitrarily deep.
 pub(crate) const MAX_DEPTH: usize = 512;
 
-/// Opens `path` as if `root` were `/`: `..` and absolute links cannot leave it, `/proc` magic links are refused.
+/// Opens `path` as if `root` were `/`. Neither `..` nor an absolute symbolic link can lead outside `root`. The magic
+/// links in `/proc` are rejected.
 pub fn open_in(root: BorrowedFd<'_>, path: &Path, flags: OFlags) -> io::Result<OwnedFd> {
     let inside = relative(path);
     let resolve = ResolveFlags::IN_ROOT | ResolveFlags::NO_MAGICLINKS;
@@ -231,7 +232,8 @@ fn names(path: &Path) -> impl DoubleEndedIterator<Item = &OsStr> {
     })
 }
 
-/// Cleans as Go's `filepath.Clean("/" + path)` does and drops the leading slash: `..` stops at the root.
+/// Normalises a path as Go's `filepath.Clean("/" + path)` does, and then drops the leading slash. A `..` component
+/// cannot climb above the root.
 pub fn clean(path: &Path) -> PathBuf {
     let mut cleaned = PathBuf::new();
     for component in path.components() {

@@ -15,7 +15,8 @@ pub enum ImageError {
     /// The image does not exist (404).
     #[error("No such image: {0}")]
     NoSuchImage(String),
-    /// Something else was not found (404), with a message such as `reference does not exist` or `manifest unknown`.
+    /// A not-found error (404) that has no more specific variant. Example messages are `reference does not exist` and
+    /// `manifest unknown`.
     #[error("{0}")]
     NotFound(String),
     /// The operation conflicts with the current state (409).

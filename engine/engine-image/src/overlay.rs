@@ -1,5 +1,6 @@
-//! Private overlay mounts for reading images and filling build steps. They use the new mount API, are reachable only
-//! through their descriptor, and disappear when it is closed. The runtime creates the mounts of containers.
+//! Private overlay mounts for reading images and writing the files of build steps. They use the new mount API. A mount
+//! is reachable only through its descriptor, and disappears when the descriptor is closed. Containers' mounts are
+//! created by the runtime instead.
 
 use std::fs;
 use std::io;
@@ -59,8 +60,8 @@ pub fn mount_at(lowers: &[PathBuf], upper: Option<Upper<'_>>, mount_point: &Path
     mount_by_options(lowers, upper.as_ref(), mount_point)
 }
 
-/// Whether to try passing lower directories one at a time on this kernel release. The kernel may still reject them.
-/// Returns true if the release cannot be parsed.
+/// Whether to try passing lower directories to overlayfs one at a time on this kernel release. The attempt may still
+/// fail. Returns true if the release cannot be parsed.
 fn takes_lowers_one_by_one(release: &str) -> bool {
     let mut numbers = release.split(['.', '-']).map_while(|word| word.parse::<u32>().ok());
     numbers.next().zip(numbers.next()).is_none_or(|version| version >= (6, 5))

@@ -17,7 +17,8 @@ pub struct Platform {
     pub variant: String,
 }
 
-/// The operating system names other than `linux` that are recognised when a platform consists of a single word.
+/// The known operating systems, apart from `linux`. If a platform is given as a single word, this list shows whether
+/// the word names an operating system.
 const SYSTEMS: [&str; 16] = [
     "aix",
     "android",

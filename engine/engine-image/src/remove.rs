@@ -1,5 +1,5 @@
-//! Deletes trees of any depth. `std::fs::remove_dir_all` uses a stack frame and a descriptor per level, so a container
-//! could crash the engine by nesting directories.
+//! Deletes directory trees of any depth. This replaces `std::fs::remove_dir_all`, which uses a stack frame and a
+//! descriptor per level. With that function, a container could crash the engine by nesting directories.
 
 use std::ffi::{OsStr, OsString};
 use std::io;

@@ -13,8 +13,8 @@ pub const OPTION: &str = "encrypted";
 pub const PLUGIN: &str = "overlay-encrypted";
 
 /// The bit that is set in the stored VNI of an encrypted network. It lies just above the 24 bits of a valid VNI. An
-/// older release that does not know about encryption passes the whole value to the kernel, which rejects it. That
-/// release therefore cannot create the tunnel and send the traffic unencrypted.
+/// older release that does not know about encryption passes the whole value to the kernel, which rejects it. The older
+/// release therefore fails to create the tunnel, instead of sending the traffic unencrypted.
 pub const MARK: u32 = 1 << 24;
 
 /// The public keys of other nodes in hexadecimal, by their data path addresses.

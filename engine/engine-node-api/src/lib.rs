@@ -27,7 +27,8 @@ use serde::{Deserialize, Serialize};
 /// The label that holds the id of a container's task.
 pub const TASK_LABEL: &str = "com.docker.swarm.task.id";
 
-/// The entry in [`NetworkErrors`] for a network that waits for a removed network to release its name or VNI.
+/// The message in [`NetworkErrors`] for a new network that has to wait, because a removed network still holds the same
+/// name or VNI.
 pub const NETWORK_PENDING: &str =
     "the tasks in a removed network of the same name or VXLAN id are still stopping";
 

@@ -1,6 +1,6 @@
 //! Defines and validates the engine's settings: dockerd's flags, the keys of daemon.json, and engined's support for
-//! each. The engine reads its settings with this crate, and programs that configure an engine use it to check them
-//! first.
+//! each. The engine reads its settings with this crate, and other programs use the crate to check settings before they
+//! configure an engine.
 //!
 //! This crate does no I/O. The caller provides the files and environment variables.
 

@@ -217,8 +217,8 @@ impl Container {
         self.inner.cgroup.stats()
     }
 
-    /// Returns only total CPU time and memory usage, limit and details. Reads a fifth of the files that [`Self::stats`]
-    /// reads.
+    /// Returns a subset of the statistics: the total CPU time, and the memory figures (usage, limit and details). Reads
+    /// a fifth as many files as [`Self::stats`].
     #[must_use]
     pub fn usage(&self) -> Stats {
         self.inner.cgroup.usage()

@@ -86,8 +86,8 @@ impl Runtime {
         self.cgroups.create(id, None, resources)
     }
 
-    /// Creates and limits the container's cgroups below a custom parent, which is a normalised path from the hierarchy
-    /// root. Remove them with [`Runtime::remove_below`].
+    /// Creates the container's cgroups below a custom parent, and sets their limits. `parent` is a normalised path from
+    /// the hierarchy's root. Remove the cgroups with [`Runtime::remove_below`].
     pub fn make_cgroup_below(
         &self,
         parent: Option<&str>,

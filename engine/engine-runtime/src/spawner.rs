@@ -1,9 +1,9 @@
 //! Spawns shims from a thread with a descriptor table of its own.
 //!
 //! A new process copies its parent's descriptors and closes them one by one. That would be slow with the engine's
-//! table, which has several descriptors for each container. The spawner thread has only four descriptors: the socket on
-//! which it receives a shim's stdin, the shim's stdout, stderr, and the shim's executable. None of the engine's
-//! descriptors is valid on this thread, so the thread runs nothing else and does not log.
+//! table, which has several descriptors for each container. The spawner thread has only four descriptors: the shim's
+//! executable, the shim's stdout, stderr, and a socket on which the thread receives each shim's stdin. None of the
+//! engine's descriptors is valid on this thread, so the thread runs nothing else and does not log.
 
 use std::ffi::OsStr;
 use std::fs::File;

@@ -21,8 +21,8 @@ pub(crate) fn fork_into(dir: Option<&Path>, namespaces: i32) -> Result<Option<i3
 
 /// Forks into a running container's cgroup. If that fails, forks into the cgroup of the container's first process.
 ///
-/// The fallback is needed because a cgroup cannot accept processes once controllers are enabled for its children, which
-/// systemd, dockerd and buildkitd do inside a container.
+/// The fallback is needed because a cgroup cannot accept processes once controllers are enabled for its children. That
+/// happens when systemd, dockerd or buildkitd runs inside the container.
 pub(crate) fn fork_beside(cgroup: &Cgroup, first_process: i32) -> Result<Option<i32>, Failure> {
     fork_into(cgroup.v2.as_deref(), 0).or_else(|failure| {
         let listing = std::fs::read_to_string(format!("/proc/{first_process}/cgroup")).unwrap_or_default();
@@ -30,8 +30,8 @@ pub(crate) fn fork_beside(cgroup: &Cgroup, first_process: i32) -> Result<Option<
     })
 }
 
-/// Joins the v1 cgroups through their `tasks` files. For a single-threaded process, this avoids the kernel's global
-/// lock, which makes a write to `cgroup.procs` take ten milliseconds.
+/// Joins the v1 cgroups through their `tasks` files. A write to `cgroup.procs` would take ten milliseconds, because of
+/// a global lock in the kernel. A single-threaded process can avoid that lock by writing to `tasks`.
 pub(crate) fn join_v1(cgroup: &Cgroup) -> Result<(), Failure> {
     for dir in &cgroup.v1 {
         let file = dir.join("tasks");
@@ -40,9 +40,11 @@ pub(crate) fn join_v1(cgroup: &Cgroup) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Returns the container's own cgroup directories, v1 first, to mount at its `/sys/fs/cgroup`.
+/// Returns the cgroup directories to mount at the container's `/sys/fs/cgroup`. Normally these are the container's own
+/// directories, v1 first.
 ///
-/// On v2 without a cgroup namespace, returns the whole hierarchy, because programs resolve `/proc/self/cgroup` in it.
+/// On v2 without a cgroup namespace, returns the whole hierarchy instead. Programs read their cgroup's path from
+/// `/proc/self/cgroup`, and expect to find that path below the mount.
 pub(crate) fn shown(spec: &Spec) -> Vec<&Path> {
     let Cgroup { v1, v2, path, .. } = &spec.cgroup;
     if v1.is_empty() && spec.namespaces.cgroup == Namespace::Host {

@@ -1,7 +1,8 @@
 //! The code of the container's first process, from the clone to the exec of its program.
 //!
 //! This code runs in the child and reports to the shim over a packet socket. It first sends [`PREPARED`] with warnings
-//! and the terminal's master. Once the shim lets it start, either exec closes the socket or the child sends [`FAILED`].
+//! and the terminal's master. When the shim allows the start, the child calls exec. A successful exec closes the
+//! socket. After a failure, the child sends [`FAILED`].
 //!
 //! Exec sessions take the same steps: [`leave_shim`], [`prepare`] and [`Ready::exec`].
 
@@ -40,8 +41,8 @@ pub(crate) struct Inherited {
     pub joined: Joined,
     /// The state directory, over which the root is mounted in this namespace.
     pub mount_point: std::path::PathBuf,
-    /// The empty mount namespace. If it is set, the child is still in the host's mount namespace and must mount nothing
-    /// there.
+    /// A descriptor of the empty mount namespace. If this field is set, the child is still in the host's mount
+    /// namespace, and must not mount anything until it has left.
     pub empty: Option<OwnedFd>,
 }
 
@@ -283,8 +284,8 @@ fn wire_terminal(slave: &OwnedFd, size: Option<(u16, u16)>, owner: u32) -> Resul
     Ok(())
 }
 
-/// Installs the pipes as the standard streams, owned by the user so that `/dev/stdout` can be reopened. A stream
-/// without a pipe uses the container's `/dev/null`.
+/// Installs the pipes as the standard streams. `user` becomes the pipes' owner, so that the program can reopen
+/// `/dev/stdout`. A stream without a pipe uses the container's `/dev/null`.
 fn wire_pipes(root: &SafeRoot, stdio: Stdio, user: &User) -> Result<(), Failure> {
     let during = || "setting up the standard streams".to_owned();
     for (number, stream) in [stdio.stdin, stdio.stdout, stdio.stderr].into_iter().enumerate() {

@@ -1,8 +1,8 @@
-//! Runs one classic build. Each step of the needed stages is taken from the cache, copies files, or runs in a
-//! container.
+//! Runs one classic build. The builder takes each step of the needed stages from the cache if it can. Otherwise it
+//! performs the step, by copying files or running a container.
 //!
-//! The builder runs on blocking threads, and blocks on async work such as running a step, pulling an image or
-//! downloading a file. The layers of steps are owned by guards that remove them on drop, so only finished images
+//! The builder runs on blocking threads. It waits there for async work, such as running a step, pulling an image or
+//! downloading a file. Each step's layer is owned by a guard that removes the layer on drop, so only finished images
 //! outlive a build.
 
 use std::os::fd::AsFd;
@@ -45,8 +45,8 @@ pub(crate) struct Builder {
     pub cache_sources: Option<Vec<Arc<engine_image::Image>>>,
     /// Whether a step has missed the cache, in which case all later steps miss it too.
     pub cache_missed: bool,
-    /// How deeply on-demand stage builds are nested. A stage that is built on demand may itself need another such
-    /// stage.
+    /// The nesting depth of on-demand stage builds. They nest when one stage that is built on demand triggers the build
+    /// of another.
     pub nested: usize,
     /// Runs the steps that are delegated to the solver. Created on first use.
     pub runner: Arc<OnceLock<Arc<crate::solve::Runner>>>,
@@ -412,7 +412,8 @@ pub(crate) fn random_id() -> engine_image::Digest {
     engine_image::Digest::from_bytes(random)
 }
 
-/// A guard that removes a step's writable layer on drop, unless the layer was taken out of it.
+/// A guard that owns a step's writable layer. Dropping the guard removes the layer, unless the caller has taken
+/// ownership of the layer.
 pub(crate) struct StepLayer {
     store: Store,
     writable: Option<Arc<Writable>>,

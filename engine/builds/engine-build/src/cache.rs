@@ -1,7 +1,7 @@
 //! The classic build cache, which finds a local image that was built from the same parent by the same step.
 //!
-//! With `--cache-from`, only the steps of the named images count. Locally built images are matched by their parents,
-//! and pulled images by their history.
+//! With `--cache-from`, only the steps of the named images can be reused. If a named image was built locally, the cache
+//! searches its parent images. If it was pulled, the cache searches its history.
 
 use std::sync::Arc;
 

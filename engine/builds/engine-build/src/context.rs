@@ -70,9 +70,9 @@ impl Context {
 
     /// Reads the Dockerfile, and removes ignored files that the client sent anyway.
     ///
-    /// The Dockerfile and `.dockerignore` are removed from the context if `.dockerignore` excludes them. The files that
-    /// the Dockerfile's own ignore file (`NAME.dockerignore`) excludes are removed too, because classic clients do not
-    /// read that file.
+    /// The Dockerfile and `.dockerignore` are removed from the context if `.dockerignore` excludes them. A Dockerfile
+    /// may also have its own ignore file, `NAME.dockerignore`. Classic clients do not read that file, so its patterns
+    /// are applied here.
     pub(crate) fn dockerfile(&self, name: &str) -> Result<String, BuildError> {
         let name = if self.lone { "Dockerfile" } else { name };
         let text = self.read_dockerfile(name)?;

@@ -376,8 +376,8 @@ impl Builder {
         id
     }
 
-    /// Removes the container of a step that has been committed to an image. If the client asked to keep containers,
-    /// keeps the container instead, with a new writable layer on top of that image.
+    /// Removes a step's container after the step has been committed to an image. If the client asked to keep
+    /// containers, the container stays, and gets a new writable layer on top of that image.
     fn finish_container(
         &self,
         id: &str,

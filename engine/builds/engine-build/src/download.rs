@@ -93,7 +93,8 @@ impl Builder {
     }
 }
 
-/// Creates a file that only root can access, which is the mode that Docker gives downloads in an image.
+/// Creates a file with mode 0600, so that only root can access it. Docker gives downloaded files the same mode in an
+/// image.
 pub(crate) fn new_file(path: &std::path::Path) -> std::io::Result<File> {
     OpenOptions::new().write(true).create_new(true).mode(0o600).open(path)
 }

@@ -20,7 +20,8 @@ pub type StepOutput = Arc<dyn Fn(StepStream, &[u8]) + Send + Sync>;
 pub struct RunStep {
     /// The container ID, 64 hex digits. The builder has already printed its short form.
     pub id: String,
-    /// The layer to run on, which the builder owns. The host mounts it, and must unmount it before `run` returns.
+    /// The layer on which the step runs. The builder owns the layer. The host mounts it, and must unmount it before
+    /// `run` returns.
     pub layer: Arc<Writable>,
     /// The environment, user, working directory and labels. `entrypoint` is empty, and `cmd` is the whole command.
     pub config: RunConfig,

@@ -15,8 +15,8 @@ use crate::schedule::{Line, Progress};
 const MAX_AT_ONCE: usize = 8;
 const MAX_NESTED: usize = 20;
 
-/// Returns the target and the stages that it needs through `FROM`, `--from` and `from=`, as far as they are known
-/// before the build.
+/// Returns the target stage and the stages that it needs through `FROM`, `--from` and `from=`. Dependencies that only
+/// become known during the build are not included.
 pub(crate) fn needed(document: &Document, environment: &[String]) -> BTreeSet<usize> {
     let expander = Expander { escape: document.escape, environment };
     let mut needed = BTreeSet::from_iter(document.stages.len().checked_sub(1));
@@ -45,8 +45,8 @@ fn common_steps(one: &Stage, other: &Stage) -> usize {
 }
 
 impl Builder {
-    /// Builds the needed stages, and adopts the state of the last stage. Stages start in order and wait only for
-    /// earlier stages, so a few threads suffice.
+    /// Builds the needed stages, and copies the last stage's state into this builder. A few threads are enough to avoid
+    /// a deadlock, because stages start in order and wait only for earlier stages.
     pub(crate) fn build_stages(&mut self) -> Result<(), BuildError> {
         let needed = &self.schedule.needed;
         // The containers of a cancelled stage would stay, although its output never names them.

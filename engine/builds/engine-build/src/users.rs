@@ -22,8 +22,8 @@ pub(crate) fn owner(spec: &str, root: BorrowedFd<'_>) -> Result<(u32, u32), Stri
     Ok((uid, gid))
 }
 
-/// Resolves `user[:group]` by BuildKit's rules. A single name implies that user's primary group. An unknown name means
-/// root, which many Dockerfiles depend on. Returns `None` if `spec` is empty.
+/// Resolves `user[:group]` by BuildKit's rules. Without a group, a user name implies that user's primary group. An
+/// unknown user name resolves to root, and many Dockerfiles depend on this. Returns `None` if `spec` is empty.
 pub(crate) fn chown(spec: &str, root: BorrowedFd<'_>) -> Result<Option<(u32, u32)>, String> {
     let table = |file: &str, name: &str| {
         read(root, file)

@@ -13,8 +13,7 @@ use crate::usage::{PruneOptions, RecordFilter};
 use crate::{BuildKit, emulators, job};
 use engine_grpc::{self as grpc, Call, Code, Status};
 
-/// The BuildKit version that the engine reports. It names the BuildKit release that the engine's behaviour is compared
-/// with.
+/// The BuildKit version that the engine reports. This BuildKit release is the reference for the engine's behaviour.
 const VERSION: &str = "v0.13.2+rmachine";
 /// The buffer size of a tunnelled session, in bytes per direction.
 const TUNNEL_BUFFER: usize = 256 * 1024;

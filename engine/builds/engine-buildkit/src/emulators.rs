@@ -3,8 +3,8 @@
 use std::fs;
 
 const HANDLERS: &str = "/proc/sys/fs/binfmt_misc";
-/// The platforms for each kind of ELF file. A kind is identified by the file's first six bytes, which include the word
-/// size and byte order, and by the header field `e_machine`.
+/// The platforms for each kind of ELF file. Each row has the file's first six bytes, the header field `e_machine`, and
+/// the matching platforms. The six bytes include the word size and byte order.
 const PLATFORMS: [(&str, &str, &[&str]); 8] = [
     ("7f454c460201", "3e00", &["linux/amd64"]),
     ("7f454c460101", "0300", &["linux/386"]),

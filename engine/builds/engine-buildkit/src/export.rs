@@ -175,8 +175,8 @@ fn names(exporter: &Typed) -> Result<Vec<Reference>, String> {
     names.split(',').filter(|name| !name.is_empty()).map(parse).collect()
 }
 
-/// Sends the result's files to the client's output with the given index. In a multi-platform build, each platform gets
-/// a directory.
+/// Sends the result's files to the client. `position` is the index of the output that receives them. In a
+/// multi-platform build, each platform gets a directory.
 async fn send(
     solved: &Arc<Solved>,
     client: &SessionClient,

@@ -131,10 +131,11 @@ fn result_id(definition: &Definition) -> Option<String> {
     lone_source(definition)?.identifier.strip_prefix(RESULT_SCHEME).map(str::to_owned)
 }
 
-/// Answers the LLB request with which buildx downloads a remote context to look for a policy file in it.
+/// Answers buildx's LLB request to download a remote context. buildx sends this request to look for a policy file in
+/// the context.
 ///
 /// buildx fails the build unless this request succeeds. The engine does not enforce policies, so it reports success
-/// without downloading anything, and buildx's following `StatFile` call finds no file.
+/// without downloading anything. When buildx then calls `StatFile`, it finds no file.
 fn solve_llb(definition: &Definition) -> Result<SolveResponse, Status> {
     let source = lone_source(definition).unwrap_or_default();
     let is_archive = source.attributes.get("http.filename").is_some_and(|name| name == "context");
@@ -145,8 +146,8 @@ fn solve_llb(definition: &Definition) -> Result<SolveResponse, Status> {
     Ok(SolveResponse { result: Some(Outcome { reference, ..Outcome::default() }) })
 }
 
-/// Returns the source of a definition that consists only of that source, an optional unpacking step and the terminal
-/// operation.
+/// Returns the source of a simple LLB definition. The definition must consist only of one source, an optional unpacking
+/// step and the terminal operation.
 fn lone_source(definition: &Definition) -> Option<gateway::Source> {
     let ([first, _] | [first, _, _]) = &definition.operations[..] else { return None };
     Operation::decode(&first[..]).ok()?.source

@@ -22,8 +22,8 @@ use engine_grpc::Status;
 /// How long to wait for a client's session if the request body contains the build context. Such a request can be built
 /// without a session.
 ///
-/// dockerode relies on this: its session never connects over TLS, because Node refuses HTTP/2 without ALPN. It does not
-/// need the session for credentials either, since it also sends them in a header.
+/// dockerode relies on this. Over TLS, its session always fails to connect, because Node refuses HTTP/2 without ALPN.
+/// The build still gets its credentials, because dockerode also sends them in a header.
 const OPTIONAL_SESSION_WAIT: Duration = Duration::from_secs(3);
 
 /// An archive that contains a build context. It is read on a blocking thread.

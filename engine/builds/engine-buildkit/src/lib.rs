@@ -1,12 +1,14 @@
 //! Serves the BuildKit protocol that buildx and compose use, and runs the builds with engine-build's solver.
 //!
-//! For a Dockerfile a client sends no LLB, only options, so there is no LLB solver here. One build takes:
+//! To build a Dockerfile, a client sends only options and no LLB, so this crate has no LLB solver. A build has three
+//! parts:
 //!
-//! 1. a *session* (`POST /session`, or the stream `Control/Session`), on which the **client** is the gRPC server for
-//!    its files, secrets, ssh agents and credentials;
-//! 2. on a control connection (`POST /grpc`), `Control/Solve`, which names the outputs and lasts for the whole *job*,
-//!    and `Control/Status`, which streams its progress;
-//! 3. the gateway's `Solve` with the options of the Dockerfile frontend, and its `Return` with what to export.
+//! 1. The client opens a *session* (`POST /session`, or the stream `Control/Session`). In the session, the **client**
+//!    is the gRPC server, and serves its files, secrets, ssh agents and credentials.
+//! 2. The client makes two calls on a control connection (`POST /grpc`). `Control/Solve` names the outputs and lasts
+//!    for the whole *job*. `Control/Status` streams the job's progress.
+//! 3. The client calls the gateway's `Solve` with the options of the Dockerfile frontend, and the gateway's `Return`
+//!    with the result to export.
 //!
 //! The calls of a build start concurrently and arrive in any order. This crate does not listen on a socket: engined
 //! passes connections to it.

@@ -1,7 +1,7 @@
 //! Writes the files of a commit and of its submodules.
 //!
-//! Every entry and its parent directory are newly created, so a git tree cannot make the checkout write through one of
-//! the tree's own symbolic links.
+//! The checkout creates every entry and its parent directory itself, and never reuses an existing path. A symbolic link
+//! in the git tree therefore cannot redirect a write.
 
 use std::ffi::OsStr;
 use std::fs::{self, File, Permissions};

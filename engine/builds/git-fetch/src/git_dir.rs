@@ -66,8 +66,9 @@ impl GitDir {
         text
     }
 
-    /// Encodes a version 2 index. Times, inodes, owners and sizes are zero, because a copy changes them anyway, and git
-    /// then compares content.
+    /// Encodes a version 2 git index. Times, inodes, owners and sizes are written as zero, because copying the checkout
+    /// would invalidate this metadata anyway. When the metadata does not match a file, git compares the content
+    /// instead.
     fn index(&self, hash: gix_hash::Kind) -> io::Result<Vec<u8>> {
         let mut index = [*b"DIRC", 2u32.to_be_bytes(), (self.files.len() as u32).to_be_bytes()].concat();
         for IndexEntry { path, mode, id } in &self.files {

@@ -31,7 +31,8 @@ pub(crate) fn parse(text: &str) -> Vec<Submodule> {
     modules
 }
 
-/// Returns the index of a submodule, adding it if it is new. A section may appear more than once.
+/// Returns the index of a submodule, adding the submodule if it is new. It may already be listed, because `.gitmodules`
+/// may repeat a section.
 fn position(modules: &mut Vec<Submodule>, name: &str) -> usize {
     modules.iter().position(|module| module.name == name).unwrap_or_else(|| {
         modules.push(Submodule { name: name.to_owned(), ..Submodule::default() });

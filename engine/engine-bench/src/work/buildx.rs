@@ -1,4 +1,5 @@
-//! Builds through the current Docker client with buildx and compose, whose own time is included in the figures.
+//! Measures builds that use the current Docker client, with buildx and compose. The figures include the time spent in
+//! these client programs.
 
 use anyhow::Result;
 

@@ -1,6 +1,7 @@
 //! Measures the throughput of a published port, through the loopback address and through the bridge's address.
 //!
-//! The server runs in the container's network but outside its root, so the small image needs no server program.
+//! The server runs in the container's network namespace, but outside the container's root filesystem. The image
+//! therefore does not need to contain a server program.
 
 use std::io::{Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};

@@ -193,8 +193,8 @@ pub(crate) fn update(
     Ok(())
 }
 
-/// Applies `--cap-add` and `--cap-drop` for `service update`. If a flag names a capability that is in the spec's
-/// opposite list, the two cancel out and the capability returns to its default.
+/// Applies `--cap-add` and `--cap-drop` for `service update`. Adding a capability that the spec drops returns the
+/// capability to its default. So does dropping a capability that the spec adds.
 fn update_capabilities(spec: &mut Value, options: &Options<'_>) {
     let [(add, added), (drop, dropped)] = [("cap-add", "C.CapabilityAdd"), ("cap-drop", "C.CapabilityDrop")]
         .map(|(name, path)| {

@@ -31,8 +31,8 @@ pub(crate) fn items(list: &Value) -> &[Value] {
     list.as_array().map_or(&[], Vec::as_slice)
 }
 
-/// Removes null fields, and objects that contain only nulls. [`at`] creates such fields even when it is used only for
-/// reading.
+/// Removes null fields, and objects that contain only nulls. They are left behind by [`at`], which creates missing
+/// fields even if the caller only reads them.
 pub(crate) fn prune(value: &mut Value) {
     match value {
         Value::Array(items) => items.iter_mut().for_each(prune),

@@ -1,5 +1,5 @@
-//! Interprets a create request by its API version. Newer fields are ignored in older versions, and a few defaults
-//! differ.
+//! Interprets a create request according to its API version. Fields that were introduced after that version are
+//! ignored, and a few defaults depend on the version.
 
 use engine_api::ApiVersion;
 use engine_api::host_config::{HostConfig, Mount};

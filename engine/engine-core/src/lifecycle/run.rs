@@ -12,8 +12,8 @@ use crate::timestamp::Nanos;
 /// The initial delay between restart attempts. The delay doubles after each attempt.
 const FIRST_DELAY: Duration = Duration::from_millis(100);
 const LONGEST_DELAY: Duration = Duration::from_secs(60);
-/// The run time beyond which a container's run counts as successful. Such a run resets the restart delay to its initial
-/// value.
+/// How long a container must run for the run to count as successful. A longer run resets the restart delay to its
+/// initial value.
 const LONG_RUN: Nanos = 10_000_000_000;
 
 /// How a program ended.

@@ -106,7 +106,8 @@ impl Record {
         }
     }
 
-    /// Records that the processes were frozen or thawed. The container may have been killed or have exited meanwhile.
+    /// Records that the container's processes were frozen or thawed. Does nothing if the container has exited
+    /// meanwhile. If SIGKILL was requested meanwhile, tells the caller to thaw the processes instead.
     pub fn set_paused(&mut self, paused: bool) -> Vec<Effect> {
         let Phase::Running { pid, .. } = self.state.phase else { return Vec::new() };
         if self.state.signal == Some(signal::KILL) {

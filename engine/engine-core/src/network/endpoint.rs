@@ -17,8 +17,8 @@ pub fn interface_name(settings: &EndpointSettings) -> Option<&str> {
     Some(name.as_str()).filter(|name| !name.is_empty())
 }
 
-/// Returns the sysctls of the container's interface, as pairs of a path such as `net/ipv4/conf/IFNAME/forwarding` and a
-/// value.
+/// Returns the sysctls of the container's interface as (path, value) pairs. A path looks like
+/// `net/ipv4/conf/IFNAME/forwarding`.
 pub fn sysctls(settings: &EndpointSettings) -> Vec<(String, String)> {
     requested(settings).filter_map(parse).collect()
 }

@@ -1,8 +1,8 @@
 //! Chooses the network that provides a container's default route.
 //!
-//! Endpoints are ranked by `GwPriority`, highest first. Ties go to an endpoint in a non-internal network, then to an
-//! endpoint with gateways for both address families, and are finally broken by name. For each family, the best endpoint
-//! that has a gateway wins. Its network gets the default route and the published ports.
+//! Endpoints are ranked by `GwPriority`, highest first. Three rules break ties, in this order: prefer a non-internal
+//! network, prefer an endpoint with gateways for both address families, and sort by name. For each family, the winner
+//! is the highest-ranked endpoint with a gateway. Its network gets the default route and the published ports.
 
 use std::cmp::Reverse;
 

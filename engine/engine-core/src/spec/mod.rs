@@ -20,7 +20,8 @@ pub use mount::{file_mount, mount};
 pub use process::{DEFAULT_PATH, ProcessContext, Seccomp, override_env};
 pub use sysctl::namespaced_sysctls;
 
-/// The host resources that a container's record refers to by name, as the engine has currently resolved them.
+/// The host resources that a container needs. The container's record only names these resources, and the engine
+/// resolves the names to their current values.
 #[derive(Debug, Default)]
 pub struct Resolved {
     pub rootfs: Rootfs,

@@ -1,4 +1,5 @@
-//! Exec, Attach and PortForward. Each call returns a URL, to which kubelet passes its client's connection.
+//! Implements the calls Exec, Attach and PortForward. Each call returns a URL on this module's streaming server, and
+//! kubelet then proxies its client's connection to that URL.
 //!
 //! The server starts listening on loopback at the first call. Any local process can connect to it, so the random token
 //! in the URL serves as the credential. A token can be used once and expires after a minute.

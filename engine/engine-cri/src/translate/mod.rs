@@ -1,5 +1,6 @@
-//! Pure translation from CRI messages to runtime specs. Unsupported features are rejected by name. SELinux labels and
-//! AppArmor's default profile are ignored, since they have no effect on a host without those modules.
+//! Pure translation from CRI messages to runtime specs. An unsupported feature is rejected with an error that names it.
+//! SELinux labels and AppArmor's default profile are ignored, since they have no effect on a host without SELinux or
+//! AppArmor.
 
 pub(crate) mod container;
 pub(crate) mod mounts;

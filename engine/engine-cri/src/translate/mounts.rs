@@ -45,7 +45,8 @@ pub(crate) fn uncovered_volumes(image: &RunConfig, mounts: &[Mount]) -> Vec<Stri
     targets.filter(|target| !mounts.iter().any(|mount| is_within(target, &mount.target))).collect()
 }
 
-/// Returns the image's `VOLUME`s below a writable mount, each with that mount and the path relative to it.
+/// Returns the image's `VOLUME`s that are below a writable mount. Each entry has the volume's path, the enclosing
+/// mount, and the volume's path relative to that mount.
 pub(crate) fn nested_volumes<'a>(image: &RunConfig, mounts: &'a [Mount]) -> Vec<(String, &'a Mount, String)> {
     let locate = |target: String| {
         let covering = mounts.iter().filter(|mount| is_within(&target, &mount.target));

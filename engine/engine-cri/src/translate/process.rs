@@ -8,8 +8,8 @@ use engine_types::{RunConfig, caps};
 use crate::proto::{ContainerConfig, LinuxContainerSecurityContext, LinuxContainerUser, ProfileType};
 use crate::{Result, failure, invalid};
 
-/// The Linux signal numbers for positions 1 to 34 of CRI's signal list, which run alphabetically from SIGABRT to
-/// SIGXFSZ. CRI's list continues with the real-time signals, which are not in this table.
+/// The Linux signal numbers for positions 1 to 34 of CRI's signal list. That part of the list is alphabetical, from
+/// SIGABRT to SIGXFSZ. CRI's list continues with the real-time signals, which are not in this table.
 const SIGNALS: [u8; 34] = [
     6, 14, 7, 17, 17, 18, 8, 1, 4, 2, 29, 6, 9, 13, 29, 27, 30, 3, 11, 16, 19, 31, 15, 5, 20, 21, 22, 23, 10,
     12, 26, 28, 24, 25,

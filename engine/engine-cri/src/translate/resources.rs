@@ -1,5 +1,5 @@
-//! Translates a container's resource limits. In CRI, 0 means "not set", so it sets no limit when a container is
-//! created, and leaves the limit unchanged in an update.
+//! Translates a container's resource limits. In CRI, 0 means "not set". When a container is created, 0 therefore means
+//! no limit. In an update, 0 leaves the limit unchanged.
 
 use engine_types::limits::Resources;
 

@@ -54,8 +54,8 @@ pub(crate) fn options(config: &PodSandboxConfig) -> NamespaceOption {
     security(config).and_then(|security| security.namespace_options.clone()).unwrap_or_default()
 }
 
-/// Returns the pod's parent cgroup, relative to the root of the hierarchies. `None` selects the parent of Docker's
-/// containers.
+/// Returns the pod's parent cgroup, relative to the root of the cgroup hierarchies. `None` means that the pod uses the
+/// same parent cgroup as Docker's containers.
 pub(crate) fn cgroup_parent(config: &PodSandboxConfig) -> Option<String> {
     let parent = &config.linux.as_ref()?.cgroup_parent;
     (!parent.is_empty()).then(|| engine_core::mounts::clean(parent))

@@ -25,9 +25,9 @@ const RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
 /// the agent yet.
 const SETTLE: Duration = Duration::from_millis(500);
 
-/// Tracks the containers whose restart must wait for the swarm agent. The engine applies restart policies during its
-/// startup, when it serves no requests yet. The agent therefore cannot provide addresses for those containers until
-/// later.
+/// Tracks the containers whose restart must wait for the swarm agent. These containers need addresses from the agent.
+/// The agent cannot deliver the addresses in time, because the engine applies restart policies before it begins to
+/// serve requests.
 #[derive(Default)]
 pub(super) struct Startup {
     finished: bool,

@@ -2,7 +2,7 @@
 //! packets are dropped.
 //!
 //! A node is any host with an address in one of this machine's overlays. With an ingress network, that includes every
-//! node of the swarm. A failure of the filter never fails an overlay.
+//! node of the swarm. If the filter cannot be set up, the overlays still work.
 
 use std::sync::Mutex;
 

@@ -18,8 +18,8 @@ use super::{Overlays, lock, translate};
 use crate::networks::{NetRecord, Role};
 use crate::{Daemon, publish};
 
-/// The network that provides outside access to containers that are connected only to overlays. Users may create this
-/// network in advance.
+/// The name of the gateway bridge. If a container is connected only to overlays, it reaches the outside through this
+/// network. Users may create the network in advance.
 pub(crate) const GATEWAY_BRIDGE: &str = "docker_gwbridge";
 const UPLINK_FILE: &str = "uplink.json";
 

@@ -209,10 +209,12 @@ impl Daemon {
 
     /// Removes the swarm networks that are not in `desired`.
     ///
-    /// Such a network may still be in use, because `docker stack rm` deletes networks while their tasks are still
-    /// stopping. It is then added back to `desired` and reported as an error, which makes the agent try again. A new
-    /// network that needs the same name or VNI is postponed until the old network is gone. Standalone containers do not
-    /// delay such a replacement, and the removal of the ingress network is never delayed.
+    /// An obsolete network may still be in use, because `docker stack rm` deletes networks while their tasks are still
+    /// stopping. In that case, the network is added back to `desired` and reported as an error, which makes the agent
+    /// try again. The ingress network is an exception: its removal is never delayed.
+    ///
+    /// If a new network needs the old network's name or VNI, the new network is postponed until the old network is
+    /// gone. The removal then waits only for tasks, not for standalone containers.
     fn remove_obsolete(
         &self,
         kernel: &mut Kernel,

@@ -37,8 +37,8 @@ struct Peer {
 }
 
 impl Reachability {
-    /// Chooses the machines to ping. A remote machine is pinged if it hosts a backend of a service whose backends are
-    /// spread over more than one machine.
+    /// Chooses the machines to ping. If a service has backends on more than one machine, all of those machines are
+    /// pinged, except for the local machine.
     pub(super) fn watch(&mut self, networks: &[(&String, &Network)]) {
         let mut previous = std::mem::take(&mut self.peers);
         for (id, network) in networks {
@@ -126,8 +126,8 @@ mod tests {
         [192, 0, 2, number].into()
     }
 
-    /// Builds a network of `machines` machines, of which the first is local. One service has a task on each machine,
-    /// and another only on the last.
+    /// Builds a network with the given number of machines. The first machine is local. One service has a task on every
+    /// machine, and a second service has a task only on the last machine.
     fn network(machines: u8) -> Network {
         let endpoint = |number, (kind, owner)| Endpoint {
             address: [10, 0, kind, number].into(),

@@ -1,5 +1,6 @@
-//! Finds the listening ports of containers in the host's network. The kernel has no event for this, so its socket
-//! tables are polled while such a container runs. Processes are searched only when the tables have changed.
+//! Finds the listening ports of containers in the host's network. The kernel sends no event when a socket starts
+//! listening, so its socket tables are polled while any host-network container runs. The search for the processes that
+//! own the sockets runs only when the tables have changed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -18,11 +19,11 @@ const FIRST_PAUSE: Duration = Duration::from_millis(50);
 const MAX_PAUSE: Duration = Duration::from_secs(1);
 /// The maximum number of ports reported per container.
 const MAX_PORTS: usize = 256;
-/// The first ephemeral port, from which Linux assigns ports to clients. UDP sockets at or above this port are ignored,
-/// because a UDP client's socket looks the same as a server's.
+/// The start of the ephemeral range, from which Linux assigns ports to clients. UDP sockets at or above this port are
+/// ignored, because a UDP client's socket looks the same as a server's.
 const FIRST_EPHEMERAL: u16 = 32768;
-/// The ports of DHCP, SSDP and mDNS, which are not reported. These protocols need broadcasts, which are not forwarded,
-/// and the workstation uses the ports itself.
+/// The ports of DHCP, SSDP and mDNS. They are not reported, for two reasons. These protocols need broadcasts, which are
+/// not forwarded. Also, the workstation uses these ports itself.
 const BROADCAST_PORTS: [u16; 4] = [67, 68, 1900, 5353];
 
 /// Listening sockets, by inode.

@@ -181,7 +181,8 @@ impl Extractor<'_> {
         self.parent.as_ref().map_or(self.root, |(_, directory)| directory.as_fd())
     }
 
-    /// Removes whatever is at the entry's path. Returns true if that was a whiteout of this layer.
+    /// Removes the existing file or directory at an entry's path. An existing directory is kept if the entry is also a
+    /// directory. Returns true if the removed file was a whiteout of this layer.
     fn make_room<R: io::BufRead, W: Watch>(
         &mut self,
         path: &Path,

@@ -1,6 +1,7 @@
 //! Packing a file tree into a tar stream, with the conventions Docker has for layers, exports and copies.
 //!
-//! Links are packed as links, never followed. Order and headers depend on the tree alone.
+//! Links are packed as links, never followed. The order of the entries and the contents of their headers depend only on
+//! the tree.
 
 use std::collections::HashMap;
 use std::ffi::OsStr;

@@ -18,8 +18,8 @@ use super::header::{Entry, bad};
 use super::reader::Watch;
 use crate::dirfd;
 
-/// The maximum number of bytes kept in memory for files that a later entry of the same layer overwrites. Their contents
-/// are needed to reproduce the tar.
+/// The memory limit, in bytes, for the contents of overwritten files. If a tar entry overwrites an earlier file of the
+/// same layer, the old content must be kept in order to reproduce the tar.
 const MAX_REPLACED: usize = 16 << 20;
 
 enum Record {

@@ -57,8 +57,8 @@ impl<'de> Deserialize<'de> for Auth {
 }
 
 impl Auth {
-    /// Decodes a header with JSON in base64 (either alphabet, padded or not). An unreadable value counts as anonymous,
-    /// because some clients always send something.
+    /// Decodes a header that contains JSON in base64 (either alphabet, padded or not). An unreadable value means
+    /// anonymous access, because some clients send the header even when they have no credentials.
     pub fn from_header(value: &str) -> Self {
         Self::from_json(&decode_header(value)).unwrap_or_default()
     }

@@ -148,8 +148,8 @@ impl Session {
     }
 }
 
-/// Returns the media type that the server named if it is specific, and otherwise detects the type from the content.
-/// Static file servers label every file as plain JSON or text.
+/// Determines a manifest's media type. `named` is the type that the server sent, and is used if it is specific.
+/// Otherwise the type is detected from the content, because static file servers label every file as plain JSON or text.
 fn media_type(named: String, bytes: &[u8]) -> String {
     #[derive(Deserialize)]
     #[serde(rename_all = "camelCase")]

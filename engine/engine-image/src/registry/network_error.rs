@@ -45,7 +45,8 @@ pub(super) fn describe(error: &reqwest::Error) -> String {
     }
 }
 
-/// Describes a failed request that used a proxy. The proxy is named unless the server caused the failure.
+/// Describes a failed request that used a proxy. The message names the proxy, unless the failure came from the
+/// destination server.
 pub(super) fn describe_proxied(error: &reqwest::Error, proxy: &str) -> String {
     let causes = std::iter::successors(Error::source(error), |&cause| cause.source());
     let causes: Vec<String> = causes.map(ToString::to_string).collect();

@@ -1,9 +1,9 @@
 //! Decides where a request may be redirected, and which servers may receive a user's credentials. No I/O.
 //!
-//! Credentials are used only to answer challenges from the registry's origin (scheme, host and port), or from the
-//! origin to which the registry redirects `/v2/` itself. The resulting `Authorization` header is sent only to URLs
-//! below the `/v2/` root that issued the challenge. Other paths on the same host may be blob storage, which rejects a
-//! signed URL that also comes with a token.
+//! Credentials are used only to answer challenges from the registry's origin (scheme, host and port), with one
+//! exception: if the registry redirects the path `/v2/` itself, the redirect's target origin is trusted too. The
+//! resulting `Authorization` header is sent only to URLs below the `/v2/` root that issued the challenge. Other paths
+//! on the same host may be blob storage, which rejects a signed URL that also comes with a token.
 
 use reqwest::{Method, StatusCode, Url};
 

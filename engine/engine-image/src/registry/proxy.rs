@@ -1,4 +1,5 @@
-//! Determines each request's proxy, so that a broken proxy fails only its own requests and is named in the error.
+//! Determines which proxy each request uses. If a proxy is broken, only the requests that use it fail, and their errors
+//! name the proxy.
 
 use std::net::IpAddr;
 

@@ -424,7 +424,8 @@ impl Push {
     }
 }
 
-/// Streams a file by offset, so that the same file can be sent again after a redirect.
+/// Streams a file in pieces. Each read uses an explicit offset instead of the file's position, so that the same file
+/// can be sent again after a redirect.
 fn pieces(file: Arc<File>, size: u64) -> impl Stream<Item = io::Result<Vec<u8>>> {
     stream::iter((0..size).step_by(PIECE)).then(move |offset| {
         let file = file.clone();

@@ -17,7 +17,7 @@ const DEFAULT_LIMIT: i64 = 25;
 const LARGEST: usize = 4 << 20;
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// A repository that a search found. The index and the Docker API use the same field names.
+/// A repository that a search found. The registry's search API and the Docker API use the same field names.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct SearchResult {
@@ -40,8 +40,8 @@ struct Page {
 }
 
 impl Registry {
-    /// Searches for repositories. `term` is a word such as `busy`, or `registry.example/busy` for another registry's
-    /// index. A limit of 0 selects the default.
+    /// Searches for repositories. `term` is a word such as `busy`. To search a registry other than Docker Hub, add its
+    /// host, as in `registry.example/busy`. A limit of 0 selects the default.
     pub async fn search(&self, term: &str, limit: i64, auth: &Auth) -> Result<Vec<SearchResult>> {
         if term.contains("://") {
             let message = "Invalid repository name (ex: \"registry.domain.tld/myrepos\")";

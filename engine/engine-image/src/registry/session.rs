@@ -264,11 +264,11 @@ impl Session {
         url.origin() == self.home.origin() || has_moved_there
     }
 
-    /// Returns the authorization for a challenge from `url`. Returns `None` if that needs a password that is missing or
-    /// must not be sent there.
+    /// Returns the authorization that answers a challenge from `url`. If the challenge needs a password, returns `None`
+    /// when there is no password or `url` is not trusted to receive it.
     ///
     /// Layers are transferred in parallel, so several requests may be challenged at once. The first request obtains the
-    /// authorization while the others wait, and they then retry with it.
+    /// authorization. The other requests wait, and then retry with the same authorization.
     async fn authorize(
         &self,
         url: &Url,

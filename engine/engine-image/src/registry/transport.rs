@@ -15,8 +15,8 @@ use crate::error::{ImageError, Result};
 
 /// The maximum number of idle connections per host.
 pub(super) const IDLE_CONNECTIONS: usize = 5;
-/// How long an idle connection is kept. It is short, because a request on a connection that a NAT has silently dropped
-/// waits for a timeout.
+/// How long an idle connection is kept. The time is short because a NAT may silently drop an idle connection. The next
+/// request on that connection would then hang until it timed out.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(4);
 /// How long sent bytes may remain unacknowledged. With reqwest's default of 30 seconds, a short outage would restart an
 /// upload.

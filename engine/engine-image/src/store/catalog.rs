@@ -28,8 +28,8 @@ struct Leases {
     images: HashMap<u64, HashSet<ImageId>>,
 }
 
-/// A handle to the store for one operation. Images that are looked up or added through it, or through a clone of its
-/// [`Store`], cannot be removed until it is dropped.
+/// A handle to the store for one operation. A lease protects images from removal until the lease is dropped. It covers
+/// each image that is looked up or added through the lease, or through a clone of the lease's [`Store`].
 #[must_use]
 pub struct Lease {
     store: Store,

@@ -33,7 +33,7 @@ impl Store {
         }
     }
 
-    /// Removes all files that are not in the index, which an interrupted process may have left behind.
+    /// Removes all files that are not in the index. An interrupted process may have left these files behind.
     pub(super) fn collect(&self) {
         let everything: Vec<DiffId> = self.index().layers.keys().copied().collect();
         self.collect_layers(&everything);

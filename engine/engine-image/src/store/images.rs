@@ -102,8 +102,8 @@ impl Store {
         self.add_image(raw, parent)
     }
 
-    /// Adds an image with its configuration unchanged. The image is durable on return, except for the files of very
-    /// recent layers.
+    /// Adds an image, storing its configuration byte for byte. The image is synced to disk in the background, so it may
+    /// not be durable yet on return.
     pub fn add_image(&self, raw: Vec<u8>, parent: Option<ImageId>) -> Result<Arc<Image>> {
         let id = Digest::of(&raw);
         let mut editor = self.edit();

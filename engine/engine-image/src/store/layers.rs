@@ -1,4 +1,5 @@
-//! Unpacked layers. Each is built in `tmp/`, renamed to its final path, and held by the code that uses it.
+//! Stores unpacked layers. Each layer is built in `tmp/` and then renamed to its final path. Code that uses a layer
+//! holds a guard, which keeps the layer in the store.
 
 use std::fs;
 use std::path::{Path, PathBuf};

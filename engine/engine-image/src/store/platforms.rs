@@ -1,9 +1,9 @@
 //! Stores the images that one build produced for several platforms. They share a name and are pushed as one index.
 //!
-//! The name points at the first image, and the images form a chain: each configuration ends with the ID of the next
-//! image, which is also recorded as the image's parent. The later images therefore behave like the intermediate images
-//! of a classic build, even in earlier engine releases: they are hidden, survive a prune and are removed with the first
-//! image. A pull never records a parent, so a pulled image cannot add local images to its chain.
+//! The images form a chain, and the name points at the first image. Each image stores the next image's ID in two
+//! places: at the end of its configuration, and as its parent. The later images therefore behave like the intermediate
+//! images of a classic build, even in earlier engine releases: they are hidden, survive a prune and are removed with
+//! the first image. A pull never records a parent, so a pulled image cannot add local images to its chain.
 
 use std::sync::Arc;
 

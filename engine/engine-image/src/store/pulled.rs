@@ -32,7 +32,8 @@ fn retain_known(pulled: &mut Pulled, images: &HashMap<ImageId, Arc<Image>>) {
 }
 
 impl Store {
-    /// Returns the image that a manifest or index digest resolved to for a platform, if it is still in the store.
+    /// Returns the image that an earlier pull found for this digest and platform. The digest may name a manifest or an
+    /// index. Returns `None` if the image is not in the store.
     pub(crate) fn pulled(&self, digest: &Digest, platform: &str) -> Option<ImageId> {
         let id = self.index().pulled.get(&key(digest, platform)).copied()?;
         Some(self.image(&id)?.id)

@@ -11,8 +11,9 @@ const CHUNK: usize = 256 * 1024;
 /// The number of buffered chunks, which evens out runs of small and large files.
 const AHEAD: usize = 16;
 
-/// Runs `consume` on another thread and feeds it by calling `read`, which works like [`Read::read`], until the stream
-/// ends or `consume` returns. `consume` receives a read error only after all preceding bytes.
+/// Runs `consume` on another thread, and feeds it with data until the stream ends or `consume` returns. The data comes
+/// from `read`, which works like [`Read::read`]. If a read fails, `consume` receives the error only after all preceding
+/// bytes.
 pub(super) fn read_ahead<T: Send>(
     mut read: impl FnMut(&mut [u8]) -> io::Result<usize>,
     consume: impl FnOnce(Stream) -> io::Result<T> + Send,

@@ -5,8 +5,8 @@ use std::collections::HashMap;
 use super::{Image, Store, chain_ids};
 
 impl Store {
-    /// Returns the bytes that each image shares with another of `images`. A layer counts as shared only if the layers
-    /// below it match too.
+    /// Returns, for each of `images`, the number of bytes that it shares with the other images in the list. A layer
+    /// counts as shared only if the layers below it match too.
     pub fn shared_sizes(&self, images: &[&Image]) -> Vec<u64> {
         let mut users = HashMap::new();
         let chains: Vec<_> = images.iter().map(|image| chain_ids(&image.config.rootfs.diff_ids)).collect();

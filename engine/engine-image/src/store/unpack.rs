@@ -99,8 +99,8 @@ impl Store {
         self.adopt(directory, Precision::Exact)
     }
 
-    /// Turns a directory into a layer. An existing layer with the same tar is reused instead. With [`Precision::Exact`]
-    /// as `needed`, it is reused only if its extra metadata matches too.
+    /// Turns a directory into a layer. If a layer with the same tar already exists, that layer is reused instead. If
+    /// `needed` is [`Precision::Exact`], the existing layer is reused only if its extra metadata matches too.
     fn adopt(&self, directory: &Path, needed: Precision) -> Result<LayerHold> {
         let writer = self.adopt_layer(directory.to_owned());
         let upper = overlay::open_directory(directory).map_err(ImageError::file("open", directory))?;

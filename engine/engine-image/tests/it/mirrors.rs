@@ -1,5 +1,5 @@
 //! Tests Docker Hub mirrors. Docker Hub itself is never reached, because non-local requests go to a nonexistent proxy.
-//! A pull that tries to contact Docker Hub has therefore exhausted its mirrors.
+//! If a pull attempts to contact Docker Hub, the test knows that the pull has exhausted its mirrors.
 
 use engine_image::registry::{Auth, Registry, RegistryConfig};
 use engine_image::{Digest, Reference, Store};

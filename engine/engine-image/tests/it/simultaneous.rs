@@ -53,7 +53,8 @@ impl World {
         Some(Self { store: fixture.store("pulled"), fixture, mock, gate, base_requests })
     }
 
-    /// Starts a pull, and returns once it has its own layer and is waiting for the base.
+    /// Starts a pull. Returns once the pull has downloaded the image's own layer and is waiting for the shared base
+    /// layer.
     fn pull(&self, number: u8) -> JoinHandle<bool> {
         let pull = self.fixture.start_pull(&self.store, &self.mock.name(&format!("app{number}:1")));
         self.fixture.wait_for("Pull complete");

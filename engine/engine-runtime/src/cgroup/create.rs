@@ -15,8 +15,9 @@ use crate::error::{At, RuntimeError};
 
 const CONTROLLERS: [&str; 5] = ["memory", "pids", "cpu", "cpuset", "io"];
 
-/// The device rules of every container. They allow the nodes in its `/dev`, terminals and `/dev/net/tun` (which VPN
-/// images create themselves). They also allow creating, but not using, any other node.
+/// The device rules that every container gets. They allow terminals, the device nodes in the container's `/dev`, and
+/// `/dev/net/tun`, which VPN images create themselves. The container may create any other device node, but may not use
+/// it.
 const STANDARD_DEVICES: [&str; 12] = [
     "c *:* m",
     "b *:* m",

@@ -74,9 +74,9 @@ impl Layout {
         self.v1.iter().any(|hierarchy| hierarchy.controllers.iter().any(|name| name == controller))
     }
 
-    /// Returns the cgroup files through which a shim leaves the engine's cgroup, so that the shim survives a stop of
-    /// the engine's service. The shim needs to move only in the hierarchy that the service manager uses to find the
-    /// processes to kill.
+    /// Returns the cgroup files that a shim writes to in order to leave the engine's cgroup. Leaving lets the shim
+    /// survive a stop of the engine's service. The service manager finds the processes to kill in just one hierarchy,
+    /// so the shim moves only in that hierarchy.
     pub(crate) fn shim_files(&self, parent: &str) -> Vec<PathBuf> {
         let named = self.v1.iter().find(|hierarchy| hierarchy.controllers[0].starts_with("name="));
         let (root, file) = match (named, &self.unified) {

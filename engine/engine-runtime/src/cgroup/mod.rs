@@ -4,9 +4,9 @@
 //! then join them (see engine-shim). On a hybrid host, limits are set in the v1 hierarchies, and the unified hierarchy
 //! is used to find and kill processes.
 //!
-//! The cgroups-rs crate creates groups, sets limits, freezes, and reads CPU time and process counts. Its controllers
-//! are given their directories directly, because its own discovery reads the mount table, which grows with the number
-//! of containers, and omits the unified hierarchy of a hybrid host.
+//! The cgroups-rs crate creates groups, sets limits, freezes, and reads CPU time and process counts. This module tells
+//! each controller its directory, because the crate's own discovery has two problems. It omits the unified hierarchy of
+//! a hybrid host, and it reads the mount table, which grows with the number of containers.
 //!
 //! This module implements the rest itself:
 //!

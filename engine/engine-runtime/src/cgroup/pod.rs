@@ -6,10 +6,10 @@ use super::layout::v1_dir;
 use crate::error::{At, RuntimeError};
 
 impl CgroupSet {
-    /// Limits the bytes in huge pages of one size, such as `2MB`.
+    /// Limits the container's use of huge pages of one size, such as `2MB`. The limit is in bytes.
     ///
-    /// A limit of 0 is accepted without the controller, because kubelet sends such a limit for every page size that the
-    /// kernel supports.
+    /// A limit of 0 is accepted even if the host lacks the `hugetlb` controller, because kubelet sends a zero limit for
+    /// every page size that the kernel supports.
     pub fn set_hugepage_limit(&self, page_size: &str, bytes: u64) -> Result<(), RuntimeError> {
         let suffix = if self.is_v1() { "limit_in_bytes" } else { "max" };
         let name = format!("hugetlb.{page_size}.{suffix}");
@@ -31,8 +31,8 @@ impl CgroupSet {
         if self.write_if_present(name, value)? || is_met { Ok(()) } else { Err(unsupported(name, NO_FILE)) }
     }
 
-    /// Writes a controller's file. Returns false if the controller, which is the first part of `name`, lacks the file
-    /// on this host.
+    /// Writes the cgroup file `name`. The part of `name` before the first dot selects the controller. Returns false if
+    /// this host does not have the file.
     fn write_if_present(&self, name: &str, value: &str) -> Result<bool, RuntimeError> {
         let is_plain = name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._".contains(&byte));
         let Some((controller, _)) = name.split_once('.').filter(|(first, _)| is_plain && !first.is_empty())

@@ -3,8 +3,8 @@
 use super::instruction::*;
 use super::policy::{Condition, Table};
 
-/// Compiles the tables into one filter. A call from any other architecture kills the process, because its numbers are
-/// unknown.
+/// Compiles one table per architecture into a single filter. A system call from an architecture without a table kills
+/// the process, because that architecture's call numbers are unknown.
 pub(super) fn compile(tables: &[Table]) -> Vec<Instruction> {
     let mut program = vec![op(LOAD, 0, 0, ARCHITECTURE)];
     for table in tables {
@@ -18,8 +18,8 @@ pub(super) fn compile(tables: &[Table]) -> Vec<Instruction> {
     program
 }
 
-/// Emits a binary search on the call number, followed by one copy of each verdict. The search keeps paths short, which
-/// speeds up a container's start: when a filter is loaded, the kernel runs it once for every call number.
+/// Emits a binary search on the call number, followed by one copy of each verdict. When a filter is loaded, the kernel
+/// runs it once for every call number. The binary search keeps each run short, and so speeds up a container's start.
 fn section(table: &Table) -> Vec<Instruction> {
     const ALLOWED: usize = 0;
     const REFUSED: usize = 1;

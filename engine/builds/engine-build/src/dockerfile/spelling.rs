@@ -14,7 +14,8 @@ pub(crate) fn suggestion(word: &str, known: &str) -> String {
     }
 }
 
-/// Adds a suggestion to a parser message. The parser uses the classic builder's messages, which have no suggestions.
+/// Adds a "did you mean" suggestion to a parser error. The parser's messages are copied from the classic builder, and
+/// contain no suggestions.
 pub(crate) fn with_suggestion(reason: String) -> String {
     match reason.split_once(": ") {
         Some(("unknown instruction", word)) => format!("{reason}{}", suggestion(word, INSTRUCTIONS)),

@@ -197,7 +197,7 @@ impl Planner<'_> {
         Ok(())
     }
 
-    /// Resolves a stage's `FROM` to the file tree that the stage starts from and the stage's initial state.
+    /// Resolves a stage's `FROM`. Returns the stage's initial file tree and its initial state.
     fn begin(&mut self, index: usize, stage: &Stage) -> Result<(Root, State), Blocked> {
         let at = PlanError::at(&stage.lines);
         let name = self.expand(&stage.from).map_err(&at)?;

@@ -1,7 +1,7 @@
 //! An operation describes how a build step changes files, after all variables have been expanded.
 //!
-//! An operation's JSON is part of its cache key, so it contains exactly the data that affects the result. It refers to
-//! other file trees by their position in the step's inputs, never by a stage's name.
+//! An operation's JSON is part of its cache key, so the JSON must contain exactly the data that affects the result. An
+//! operation refers to other file trees by their position in the step's inputs, never by a stage's name.
 
 use std::collections::BTreeSet;
 use std::path::Path;

@@ -87,9 +87,9 @@ pub trait Client: Send + Sync {
         paths: &'a [String],
     ) -> BoxFuture<'a, Result<Vec<Option<Vec<u8>>>, String>>;
 
-    /// Copies a client's directory to the engine's disk. The copy may hold more than `filter.follow` requests, but
-    /// nothing that `filter.exclude` excludes. It must not change until the last clone of the result is dropped.
-    /// `transferred` is called with the number of bytes so far.
+    /// Copies a client's directory to the engine's disk. The copy may include paths that are not in `filter.follow`,
+    /// but no paths that `filter.exclude` excludes. The copy must not change until the last clone of the result is
+    /// dropped. `transferred` is called with the number of bytes so far.
     fn fetch<'a>(
         &'a self,
         directory: &'a str,

@@ -2,8 +2,9 @@
 //! possible.
 //!
 //! A step has two keys. The *content key* covers the parent snapshot and the files that the step reads, and is used for
-//! the local cache. The *definition key* covers the definition keys of other stages instead of their files, so it is
-//! known before those stages are built. It is used for `--cache-from` images, which lack the layers of other stages.
+//! the local cache. The *definition key* is used for `--cache-from` images, which lack the layers of other stages. If
+//! the step reads from another stage, this key covers that stage's definition key instead of its files. The key is
+//! therefore known before the other stage is built.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

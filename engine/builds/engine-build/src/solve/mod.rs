@@ -40,8 +40,8 @@ use crate::{BoxFuture, BuildOptions, Fetched, StepOutput};
 pub enum Purpose {
     /// The Dockerfile names the image.
     Base,
-    /// `--cache-from` names the image. The image must stay untagged, or else `docker push --all-tags` would publish
-    /// that old release again.
+    /// The image is pulled for `--cache-from`. It must stay untagged, or else `docker push --all-tags` would publish
+    /// this older image again.
     Cache,
 }
 

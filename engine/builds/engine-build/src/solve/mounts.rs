@@ -153,8 +153,8 @@ impl Mounts {
         Ok(())
     }
 
-    /// Makes the path `source` of an input accessible, and returns the path to bind-mount. Writes go to a directory
-    /// that is discarded.
+    /// Prepares a bind mount of the path `source` from one of the step's inputs, and returns the host path to mount.
+    /// Any writes go to a temporary directory, and are discarded.
     fn bind(
         &mut self,
         input: usize,

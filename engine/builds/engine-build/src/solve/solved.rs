@@ -20,8 +20,8 @@ pub struct Solved {
     inline: InlineCache,
     /// Whether `BUILDKIT_INLINE_CACHE` is enabled.
     wants_inline: bool,
-    /// The open view of the result's files, created on first use. It is stored here because, for a result without
-    /// layers, the view owns the empty directory that represents the result.
+    /// The open view of the result's files, created on first use. A result without layers is represented by an empty
+    /// directory, which the view owns. Storing the view here keeps that directory alive.
     view: std::sync::OnceLock<Result<View, String>>,
     /// The platform as it was requested. Empty for the engine's platform.
     platform: String,
@@ -30,8 +30,8 @@ pub struct Solved {
 }
 
 impl Solved {
-    /// Assembles a result. `times` has the creation time of each new layer in nanoseconds. No clock is read, so equal
-    /// builds get the same ID.
+    /// Assembles a build's result. `times` holds each new layer's creation time, in nanoseconds. This function reads no
+    /// clock, so identical builds get the same image ID.
     pub(super) fn new(
         runner: &Runner,
         mut image: ImageConfig,

@@ -1,7 +1,8 @@
 //! The contexts of earlier builds, kept so that the next build transfers only what changed.
 //!
-//! A tree never changes while a build uses it. Builds with equal listings share a tree, and other builds get their own.
-//! Listings are only in memory, so a restarted engine deletes the old trees.
+//! Each context is stored as a directory tree, which never changes while a build uses it. Builds share a tree if their
+//! file listings are equal, and otherwise get separate trees. Listings are only in memory, so a restarted engine
+//! deletes the old trees.
 
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};
@@ -36,9 +37,9 @@ pub(crate) struct Contexts {
     turns: Mutex<HashMap<Key, Weak<tokio::sync::Mutex<()>>>>,
 }
 
-/// The shared key and the name of a client's directory, which together identify its tree. The shared key is the
-/// session's key, followed by the directory's own key if it has one. If the shared key is empty, no later build can be
-/// matched to the tree, so the tree is deleted after its build.
+/// Identifies the stored tree of a client's directory, as a pair of shared key and directory name. The shared key is
+/// the session's key, followed by the directory's own key if it has one. If the shared key is empty, no later build can
+/// be matched to the tree, so the tree is deleted after its build.
 type Key = (String, String);
 
 struct Kept {

@@ -41,8 +41,8 @@ impl Tree {
         Ok(tree)
     }
 
-    /// Applies `changes`, which turn the tree into the valid listing `new`. `packets` provides the content of new
-    /// files, at most `room` bytes. If the update fails, the tree is deleted.
+    /// Applies `changes`, so that the tree matches the listing `new`. That listing must be valid. `packets` provides
+    /// the content of new files, which may total at most `room` bytes. If the update fails, the tree is deleted.
     pub(super) fn update(
         mut self,
         mut new: Vec<Stat>,

@@ -37,7 +37,8 @@ pub(crate) struct Packet {
     pub(crate) data: Bytes,
 }
 
-/// One entry of a directory tree. The owner is omitted, because it is root in both directions.
+/// One entry of a directory tree. There is no owner field, because the owner is root whether the engine sends or
+/// receives the tree.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct Stat {
     #[prost(bytes = "vec", tag = "1")]

@@ -10,8 +10,8 @@
 //! layer is missing.
 //!
 //! A step's key covers its operation, the content that it reads, and the particular run of the preceding step. An
-//! inline cache uses a second key, which covers the definitions of other stages instead of their files. That key can be
-//! computed without running those stages, whose layers were not pushed with the image.
+//! inline cache needs a second key, because a pushed image lacks the layers of the other stages. The second key covers
+//! those stages' definitions instead of their files, so it can be computed without running them.
 
 mod directories;
 mod policy;
@@ -71,7 +71,8 @@ struct Usage {
     users: Lease,
 }
 
-/// A token that marks a record as in use for as long as a clone exists outside the cache.
+/// A token that marks a cache record as in use. The record stays in use while a clone of the token exists outside the
+/// cache.
 pub(super) type Lease = Arc<()>;
 
 /// A step's result.
@@ -172,8 +173,8 @@ impl Cache {
         Ok(digest)
     }
 
-    /// Returns a layer directory that contains the mount points that the runtime needs. The layer goes below the image,
-    /// so that it hides none of the image's files.
+    /// Returns the directory of a layer that provides the runtime's mount points. This layer goes below the image, so
+    /// that it hides none of the image's files.
     pub(super) fn mount_points(&self) -> io::Result<PathBuf> {
         let root = self.directory.join("mount-points");
         if !self.has_mount_points.load(Ordering::Acquire) {

@@ -5,8 +5,8 @@ use std::time::{Duration, SystemTime};
 
 /// The cache's default limit is the size of the disk divided by this number.
 const DISK_SHARE: u64 = 5;
-/// The upper limit, in bytes, on the disk space that builds try to leave free. Below this limit, they try to leave a
-/// tenth of the disk free.
+/// The largest reserve of free disk space, in bytes. Builds try to leave a tenth of the disk free, or this amount if it
+/// is smaller.
 const MAX_RESERVE: u64 = 2 << 30;
 const MAX_RECORDS: usize = 20_000;
 const LONGEST_UNUSED: Duration = Duration::from_secs(60 * 24 * 3600);
