@@ -39,7 +39,7 @@ pub enum Fault {
     Truncated,
     /// The request takes effect, but the response is an empty object.
     Garbage,
-    /// The request takes effect, but the client gets a permanent error. All later requests fail too, as if the client
+    /// The request takes effect, but the client gets an error. All later requests fail permanently, as if the client
     /// had been killed.
     Abort,
 }
