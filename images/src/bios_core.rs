@@ -52,8 +52,8 @@ pub(crate) fn build(program: &Command, directory: &Path) -> io::Result<Vec<u8>> 
     Ok(partition)
 }
 
-/// Builds GRUB for an installation medium: the boot sector of a USB stick, and an El Torito image with all modules
-/// inside.
+/// Builds GRUB for an installation medium. The result is a boot sector for USB sticks, followed by an El Torito image
+/// that contains all modules.
 pub(crate) fn build_for_cd(program: &Command, directory: &Path) -> io::Result<Vec<u8>> {
     let mut arguments = [CD_FORMAT, BUILT_IN, CD_MODULES].concat();
     arguments.extend(MODULES.split(' '));

@@ -11,8 +11,8 @@ use crate::notices::{Notices, Part};
 use crate::package::{PackageError, Unpacked};
 use crate::{Progress, cpio};
 
-/// Pairs of a microcode directory in the packages, and the initramfs file from which the kernel loads that microcode in
-/// early boot.
+/// The microcode paths for each CPU vendor. The first path is the directory in Debian's packages. The second is the
+/// initramfs file from which the kernel loads that microcode in early boot.
 const MICROCODE: [(&str, &str); 2] = [
     ("amd-ucode", "kernel/x86/microcode/AuthenticAMD.bin"),
     ("intel-ucode", "kernel/x86/microcode/GenuineIntel.bin"),

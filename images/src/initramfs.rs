@@ -16,8 +16,8 @@ use crate::tree::Tree;
 use crate::{cpio, firmware, rootfs};
 
 /// Builds the initramfs for QEMU and PXE. It consists of uncompressed archives of the root and the microcode, followed
-/// by a compressed archive of everything else. The root's archive is not compressed because the squashfs image already
-/// is, and because a boot disk mounts that image directly from this file.
+/// by a compressed archive of everything else. The root's archive is left uncompressed for two reasons: the squashfs
+/// image is already compressed, and a boot disk mounts that image directly from this file.
 pub(crate) fn with_root(kernel: &Kernel, stage1: &[u8], root: Vec<u8>, level: i32) -> io::Result<Vec<u8>> {
     let mut plain = cpio::write_aligned("root.squashfs", &root, ROOT_OFFSET as usize);
     plain.resize(plain.len().next_multiple_of(firmware::ALIGNMENT), 0);

@@ -48,7 +48,7 @@ pub(crate) struct Kernel {
     pub(crate) root: Vec<Module>,
     /// The initramfs's modules that are loaded when an update is on trial.
     pub(crate) trial: Vec<Module>,
-    /// The drivers in the initramfs of boot disks, which are loaded for the devices that a machine has.
+    /// The drivers in the initramfs of boot disks. A machine loads the drivers that match its devices.
     pub(crate) disk: Vec<Module>,
     /// The modules that are loaded before the network is set up and the config is applied, in load order.
     pub(crate) early: Vec<Module>,

@@ -1,9 +1,9 @@
 //! Assembles releases: kernel, initramfs, read-only root and manifest.
 //!
-//! A release is a directory of files that any machine boots as they are. Building one needs no root rights, installs
-//! nothing and starts nothing but the toolchain, Debian's `grub-mkimage`, apt and dpkg or else `curl` and `gpgv`, and
-//! qemu-user for a foreign architecture. The same inputs give the same bytes.
-//! Nothing is printed: progress goes to the caller.
+//! A release is a directory of files, which any machine can boot unchanged. Building a release needs no root rights and
+//! installs nothing. The build runs only the toolchain, Debian's `grub-mkimage`, the package tools, and qemu-user for a
+//! foreign architecture. The package tools are either apt and dpkg, or `curl` and `gpgv`. The same inputs give the same
+//! bytes. Nothing is printed: progress goes to the caller.
 
 mod bios_core;
 mod blocks;

@@ -94,8 +94,8 @@ pub struct Source {
 }
 
 impl Source {
-    /// Returns the file name under which the source is published. It has no special characters, because GitHub would
-    /// rename the file.
+    /// Returns the file name under which the source is published. Special characters are replaced, because GitHub would
+    /// otherwise rename the file.
     #[must_use]
     pub fn file_name(&self) -> String {
         format!("source-{}_{}.tar", self.name, self.version).replace(['+', '~', ':'], "_")

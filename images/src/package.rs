@@ -21,7 +21,7 @@ use mirror::Mirrors;
 pub use recent::expire_lists;
 pub use source::source_package;
 
-/// The Debian release for all packages that do not belong to a kernel series, such as the boot loader.
+/// The Debian release that supplies the boot loader, and every other package that does not belong to a kernel series.
 pub(crate) const BASE_SUITE: &str = "bookworm";
 
 /// Why a package could not be fetched.

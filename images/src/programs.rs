@@ -13,9 +13,9 @@ use crate::sign::{SignError, Signer};
 /// The Rust target of the programs for machines that have this computer's architecture.
 pub const TARGET: &str = Arch::NATIVE.rust_target();
 
-/// The compiler flag that makes the `getrandom` crate always use the system call, which makes the kernel gather entropy
-/// if necessary. In a static program, the crate would otherwise poll `/dev/random`. That blocks forever on an idle
-/// machine without RDRAND or virtio-rng.
+/// The compiler flag that makes the `getrandom` crate always use the system call. During that call, the kernel gathers
+/// entropy if necessary. In a static program, the crate would otherwise poll `/dev/random`. That blocks forever on an
+/// idle machine without RDRAND or virtio-rng.
 const RANDOM_BY_SYSTEM_CALL: &str = "--cfg=getrandom_backend=\"linux_getrandom\"";
 
 /// The terminal escape sequence with which cargo erases its progress bar.
@@ -95,8 +95,8 @@ pub fn build(
     build_as(Arch::NATIVE, Profile::Release, workspace, also, progress)
 }
 
-/// Builds the programs for any architecture and in any profile. A foreign architecture needs its [`cross_compiler`],
-/// and its standard library in the toolchain or in the [`sysroot`].
+/// Builds the programs for any architecture and in any profile. A foreign architecture needs its [`cross_compiler`].
+/// Its standard library must be in the toolchain or in the [`sysroot`].
 pub fn build_as(
     arch: Arch,
     profile: Profile,

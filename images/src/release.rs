@@ -80,8 +80,8 @@ pub struct Options {
 
 impl Options {
     /// Returns the default options for `workspace`. Packages are cached in `TARGET/image/cache`, and the release goes
-    /// to `TARGET/image/FLAVOR`. It has the last commit's date, and is signed with the key that `RMACHINE_SIGNING_KEY`
-    /// names or with a generated key.
+    /// to `TARGET/image/FLAVOR`. The release has the last commit's date. `RMACHINE_SIGNING_KEY` names the signing key;
+    /// if the variable is unset, a generated key is used.
     #[must_use]
     pub fn for_workspace(workspace: &Path, target: &Path, flavor: Flavor, programs: Programs) -> Self {
         let image = target.join("image");
@@ -198,7 +198,7 @@ pub fn build(options: &Options, progress: Progress<'_>) -> Result<Release, Build
 
 /// Builds a release for `arch`, with the newest kernel of `series` and the compression of `profile`.
 ///
-/// If nothing has changed since the last build, its release is returned as it is.
+/// If nothing has changed since the last build, returns the existing release.
 pub fn build_with(
     options: &Options,
     arch: Arch,
@@ -386,8 +386,8 @@ pub(crate) fn finish(
     Ok(Release { dir: output.to_owned(), manifest, components })
 }
 
-/// Returns the uncompressed size of each part of the root, largest first. Each program is a part, and so are the kernel
-/// modules, the firmware and all other files.
+/// Returns the uncompressed size of each part of the root, largest first. Each program is a separate part. The rest of
+/// the root forms three parts: kernel modules, firmware, and all other files.
 fn components(root: &Tree) -> Vec<(String, u64)> {
     let mut sizes: BTreeMap<&str, u64> = BTreeMap::new();
     for (path, entry) in root.iter() {

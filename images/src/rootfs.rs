@@ -83,7 +83,8 @@ const LINKS: &[(&str, &str)] = &[
 /// The files of the recipes that must not be world-readable.
 const SECRET: &[&str] = &["etc/shadow", "etc/gshadow"];
 
-/// The path in the root of the lists that selected the kernel modules. A rebuild with another kernel reads them.
+/// The file in the root filesystem that records the module lists of this build. A rebuild with another kernel reads
+/// these lists to select its modules.
 pub(crate) const MODULE_LIST: &str = "usr/lib/rmachine/modules.list";
 
 /// The release information that is written into the root.
@@ -118,8 +119,8 @@ pub(crate) fn assemble(
     Ok(tree)
 }
 
-/// Links the usual paths of dynamic loaders, and Debian's library directories, to /opt/lib. The image itself has no
-/// shared libraries.
+/// Adds symlinks that lead to /opt/lib from the usual paths of dynamic loaders and from Debian's library directory. The
+/// image itself has no shared libraries.
 fn add_loader_links(arch: Arch, tree: &mut Tree) {
     let (cpu, glibc) = if arch == Arch::Arm64 {
         ("aarch64", "ld-linux-aarch64.so.1")

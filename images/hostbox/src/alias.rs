@@ -9,8 +9,8 @@ use std::path::{Path, PathBuf};
 /// The maximum number of symlinks to follow, as in the kernel.
 const MAX_LINKS: usize = 40;
 
-/// Returns the chain of symlinks through which this executable was started, in the order followed and ending with the
-/// executable itself. `own` is `argv[0]`.
+/// Returns the chain of symlinks through which this executable was started. The links are in the order in which they
+/// were followed, and the last entry is the executable itself. `own` is `argv[0]`.
 pub(crate) fn links(own: &Path) -> Vec<PathBuf> {
     let Ok(executable) = std::env::current_exe() else { return Vec::new() };
     // If a script was executed, the first argument is the path of its interpreter.

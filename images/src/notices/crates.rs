@@ -1,5 +1,5 @@
-//! The notices of the crates in the programs, of the C code inside those crates, and of the data that the root takes
-//! from crates.
+//! Collects the licence notices for the programs' crates, including any C code inside them. It also covers the data
+//! that is copied from crates into the root filesystem.
 //!
 //! `cargo metadata` combines the features of the whole workspace, and macros count as dependencies. The list therefore
 //! has a few crates that the programs do not contain, but it never misses a crate that they do contain.
@@ -153,7 +153,8 @@ impl Metadata {
         Ok(notices)
     }
 
-    /// The programs and their dependencies, without those of build scripts and tests, sorted by name and version.
+    /// Returns the programs and their dependencies, sorted by name and version. Build dependencies and dev-dependencies
+    /// are left out.
     fn linked(&self) -> Vec<(&Package, &Node)> {
         let nodes: BTreeMap<&str, &Node> =
             self.resolve.nodes.iter().map(|node| (node.id.as_str(), node)).collect();

@@ -16,8 +16,8 @@ fn directory_with(files: &[(&str, &str)]) -> tempfile::TempDir {
     dir
 }
 
-/// Returns the notices for an rmachine that links the crate `name`. That crate contains `files`, and its build script
-/// uses `builder`.
+/// Returns the notices for a fake workspace, in which `rmachine` depends on the crate `name`. That crate contains
+/// `files`, and its build script uses `builder`.
 fn of_crate(name: &str, license: Option<&str>, builder: &str, files: &[(&str, &str)]) -> io::Result<Notices> {
     let workspace = directory_with(&[("LICENSE", "Our terms")]);
     let dir = directory_with(files);

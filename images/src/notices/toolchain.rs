@@ -1,6 +1,8 @@
-//! The notices of what the builder's toolchain links into the static programs: Rust's standard library, glibc and libgcc.
+//! Collects the licence notices for Rust's standard library, glibc and libgcc, which the toolchain links into the
+//! static programs.
 //!
-//! dpkg knows the exact packages of glibc and libgcc. On other systems the C compiler reports their upstream versions.
+//! If the build host uses dpkg, dpkg reports the exact packages of glibc and libgcc. On other systems the C compiler
+//! reports their upstream versions.
 
 use std::fs;
 use std::io;

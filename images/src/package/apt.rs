@@ -127,8 +127,8 @@ pub(super) fn download_source(source: &Source, cache: &Path, into: &Path) -> Res
     Err(PackageError::Download { name: wanted, reason: reason.to_owned() })
 }
 
-/// Builds an apt command with its own index cache. Containers turn apt's cache off, and each call would then spend
-/// seconds reading all package lists.
+/// Builds an apt command with its own index cache. In containers, apt's usual cache is turned off. Without a cache,
+/// each call would spend seconds reading all package lists.
 fn apt(tool: &str, cache: &Path) -> Result<Command, PackageError> {
     let cache = fs::create_dir_all(cache)
         .and_then(|()| cache.canonicalize())

@@ -68,8 +68,8 @@ impl KeyRange {
     }
 }
 
-/// Returns the `range_end` that selects all keys with the prefix `key`. If all its bytes are 0xff, returns `\0`, which
-/// means no upper bound.
+/// Returns the `range_end` that selects all keys with the prefix `key`. If all bytes of `key` are 0xff, returns `\0`,
+/// which means no upper bound.
 #[must_use]
 pub fn prefix_end(key: &[u8]) -> Bytes {
     let mut end = key.to_vec();

@@ -14,8 +14,8 @@ pub struct Restored {
     pub peer_urls: String,
 }
 
-/// The amount by which the revision is raised when a store is restored to an older state, so that clients do not see
-/// the revision go backwards. The amount is more than the revision grows in a week at 1500 writes per second.
+/// The amount that is added to the revision when a store is restored to an older state. It keeps clients from seeing
+/// the revision go backwards. The amount exceeds a week's worth of revisions at 1500 writes per second.
 pub const REVISION_BUMP: i64 = 1_000_000_000;
 /// The largest bump that is accepted.
 pub const MAX_REVISION_BUMP: i64 = 1 << 56;

@@ -87,7 +87,8 @@ pub async fn compare(plan: &Plan) -> Result<Vec<Row>, CompareError> {
     Ok(table.rows())
 }
 
-/// Compares only writes to three members: puts by one and by many clients, memory use, and catch-up time.
+/// Runs only the write benchmarks, on clusters of three members. They measure puts by one client and by many, memory
+/// use, and catch-up time.
 pub(crate) async fn compare_writes(plan: &Plan) -> Result<Vec<Row>, CompareError> {
     let mut table = Table::default();
     let both = [(&plan.elder, false), (&plan.ours, true)];

@@ -1,5 +1,5 @@
-//! Benchmarks a Kubernetes API server against a single member of each store in turn, by creating ConfigMaps and listing
-//! them in pages as kubectl does. The API server runs without controllers or nodes.
+//! Benchmarks a Kubernetes API server on each store in turn, with a single member as its backend. The benchmark creates
+//! ConfigMaps, and lists them in pages as kubectl does. The API server runs without controllers or nodes.
 
 use std::{
     fs::{self, File},

@@ -21,8 +21,8 @@ use crate::{
 };
 
 const CONNECTIONS: usize = 48;
-/// The number of versions of the key that are written before the watchers start, and that they must read from history.
-/// Other keys are written between these versions.
+/// How often the key is written before the watchers start. The watchers must read these versions from history. Other
+/// keys are written between these versions.
 const MISSED: usize = 10;
 const BETWEEN: usize = 200;
 const BURST: usize = 200;

@@ -15,8 +15,8 @@
 //!               page count u64 | transaction number u64 | FNV-1a checksum u64
 //! ```
 //!
-//! Our snapshots have this form so that etcd's tools read them, and a new cluster of either kind can start from
-//! one.
+//! Our snapshots use this format, so etcd's tools can read them, and they can be restored into a new kvd or etcd
+//! cluster.
 
 mod read;
 mod write;

@@ -139,7 +139,8 @@ pub fn identify<'a>(
     })
 }
 
-/// Returns the peer URLs of the cluster that the flags name, for a process that is not a member of it.
+/// Returns the peer URLs of the cluster that the flags specify. This function is for a process that is not a member of
+/// that cluster.
 pub async fn peer_urls(config: &Config) -> Result<Vec<String>, BootstrapError> {
     let cluster = match (&config.discovery_srv, discover::cluster(config, discover::Role::Proxy).await?) {
         (Some(domain), _) => srv::records(config, domain).await?.0,
@@ -174,8 +175,8 @@ fn initial_identity(ours: &[String], cluster: &BTreeMap<String, Vec<String>>, to
 }
 
 /// Computes a member ID with etcd's formula, so the default flags give the familiar `8e9e05c52164694d`. `joined` is a
-/// nonce for a member that is added to a running cluster. It gives a member that is added again with the same URLs a
-/// new ID, because a member with an empty disk must never reuse an ID.
+/// nonce for a member that is added to a running cluster. If a member is added again with the same URLs, the nonce
+/// gives it a new ID. This matters because a member with an empty disk must never reuse an ID.
 pub fn member_id(urls: &[String], token: &str, joined: Option<u64>) -> u64 {
     let mut urls = urls.to_vec();
     urls.sort();

@@ -186,8 +186,8 @@ fn check_listing(identity: &Identity, urls: &[String], listing: &Listing) -> Res
     }
 }
 
-/// Returns the cluster ID and member ID that the member with these peer URLs got when it was added. Returns `Ok(None)`
-/// if the members do not agree yet, and an error if that member has participated before.
+/// Finds the newly added member that has the peer URLs `urls`, and returns its cluster ID and member ID. Returns
+/// `Ok(None)` if the other members' lists do not agree yet. Fails if the added member has participated before.
 pub(crate) fn added(listings: &[Listing], urls: &[String]) -> Result<Option<(u64, u64)>, BootstrapError> {
     let mut ids = BTreeMap::<(u64, u64), bool>::new();
     for listing in listings {

@@ -73,7 +73,7 @@ impl Client {
     /// Checks the configuration. Connections open when first needed.
     ///
     /// # Errors
-    /// Fails if there is no endpoint, one cannot be parsed, or one is https without `tls`.
+    /// Fails if there is no endpoint, or if an endpoint cannot be parsed or uses https without `tls`.
     pub fn new(config: Config) -> std::result::Result<Self, ConfigError> {
         if config.endpoints.is_empty() {
             return Err(ConfigError::NoEndpoints);
@@ -127,7 +127,8 @@ impl Client {
         self.inner.config.tls.as_ref()
     }
 
-    /// Returns a connection to a member that answers and has a leader, for services without a method here.
+    /// Returns a connection to a member that answers and has a leader. Use the connection for gRPC services that this
+    /// client has no methods for.
     ///
     /// # Errors
     /// Fails if no such member is found within the request timeout.
@@ -139,8 +140,8 @@ impl Client {
         }
     }
 
-    /// Returns a connection to a member that responds, with or without a leader, for local operations such as a
-    /// snapshot.
+    /// Returns a connection to a member that responds, even if that member has no leader. Use the connection for local
+    /// operations such as a snapshot.
     ///
     /// # Errors
     /// Fails if no member responds within the request timeout.
@@ -178,8 +179,9 @@ impl Client {
         }
     }
 
-    /// Switches to the next endpoint, unless another caller has switched since the failover counter was `turn`.
-    /// Otherwise, with three endpoints, three calls that fail together would cycle back to the failed endpoint.
+    /// Switches to the next endpoint. `turn` is the failover counter as the caller last saw it. If another caller has
+    /// already switched, this call does nothing. Without that check, three simultaneous failures would cycle through
+    /// three endpoints and return to the failed endpoint.
     pub(crate) fn move_on_from(&self, turn: usize) {
         if !self.inner.prefers_first.load(Ordering::Relaxed) {
             let _ = self.inner.current.compare_exchange(turn, turn + 1, Ordering::Relaxed, Ordering::Relaxed);

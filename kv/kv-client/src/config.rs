@@ -20,8 +20,8 @@ pub struct Config {
     pub connect_timeout: Duration,
     /// The timeout for one call, including retries on other endpoints. The default is 5 s.
     pub request_timeout: Duration,
-    /// A replacement for opening TCP connections, for example in a simulation. For https, TLS runs over its
-    /// connections.
+    /// A custom way to open connections instead of plain TCP, for example in a simulation. For https, TLS runs over the
+    /// dialer's connections.
     pub dialer: Option<Dialer>,
 }
 

@@ -1,8 +1,8 @@
 //! Signal handling. The event loop reads most signals as data, and a separate descriptor wakes the loop when a child
 //! exits.
 //!
-//! SIGCHLD has a handler instead of being blocked. The embedding program may have other threads, and a thread that does
-//! not block the signal would swallow it.
+//! SIGCHLD has a handler instead of being blocked. Blocking would be unreliable, because the embedding program may have
+//! other threads, and any thread that did not block SIGCHLD would swallow it.
 #![allow(unsafe_code, reason = "handlers and sets with real-time signals have no safe form")]
 
 use std::io;

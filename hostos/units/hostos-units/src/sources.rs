@@ -105,8 +105,9 @@ impl Supervisor {
         }
     }
 
-    /// Closes the accepted connections whose service instance never started because a condition or a dependency failed.
-    /// The usual clean-up after a service does not run for such an instance, so its connection would stay open.
+    /// Closes each accepted connection whose service instance never started. This happens when the instance has a
+    /// failed condition or dependency. The usual clean-up after a service does not run in that case, so the connection
+    /// would otherwise stay open.
     pub(crate) fn close_unserved_connections(&mut self) {
         let mut connections = std::mem::take(&mut self.units.host.sockets.connections);
         connections.retain(|instance, _| self.units.needs_connection(instance));

@@ -227,7 +227,8 @@ impl Supervisor {
         Ok(())
     }
 
-    /// Processes the consequences of the latest events. Finishes the supervisor's work if a shutdown is then complete.
+    /// Processes the consequences of the latest events. If they complete a shutdown, closes the host and records the
+    /// final action.
     pub(crate) fn dispatch(&mut self) {
         self.units.dispatch();
         self.remove_transient_units();

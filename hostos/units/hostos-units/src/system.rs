@@ -52,7 +52,8 @@ pub(crate) struct System {
     /// The directories made for `PrivateTmp=`.
     pub(crate) private_tmp: BTreeMap<UnitName, PathBuf>,
     pub(crate) dynamic_users: DynamicUsers,
-    /// The names of the units that have just become inactive or failed, limited to units whose file a client submitted.
+    /// The names of the submitted units that have just become inactive or failed. A submitted unit is a unit whose file
+    /// came from a client.
     pub(crate) stopped: Vec<String>,
     pub(crate) listener: Option<Box<dyn FnMut(&Event)>>,
 }

@@ -180,8 +180,8 @@ fn whole_word_variable(argument: &str) -> Option<&str> {
     (!name.starts_with(['{', '$']) && !name.is_empty()).then_some(name)
 }
 
-/// Splits a variable's value into words. Quotes group, a backslash escapes the next character, and an unclosed quote is
-/// allowed.
+/// Splits a variable's value into words. Quoted text stays in one word, a backslash escapes the next character, and an
+/// unclosed quote is allowed.
 fn split_value(value: &str) -> Vec<String> {
     let mut words = Vec::new();
     let mut word: Option<String> = None;

@@ -1,5 +1,5 @@
-//! Splits words as systemd does. Whitespace separates words, single and double quotes group (even within a word), and C
-//! escapes work inside and outside quotes. An unknown escape keeps its backslash.
+//! Splits words as systemd does. Whitespace separates words, except inside single or double quotes. A quote may begin
+//! in the middle of a word. C escapes work inside and outside quotes. An unknown escape keeps its backslash.
 
 /// Why a value cannot be split.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -23,7 +23,7 @@ pub fn split_words(value: &str) -> Result<Vec<String>, WordsError> {
     Ok(words)
 }
 
-/// Splits a list of unit names. Quotes group, but escapes are kept because they are part of the names
+/// Splits a list of unit names. Quoted text stays in one word. Escapes are kept because they are part of the names
 /// (`dev-disk-by\\x2dlabel-data.device`).
 ///
 /// # Errors

@@ -48,8 +48,8 @@ impl Zone {
         Some(time + micros(self.rules.to_offset(Timestamp::from_microsecond(time).ok()?)))
     }
 
-    /// Converts the local time `clock` to UTC. Returns no time if daylight saving skips it, and two times, in order, if
-    /// it occurs twice.
+    /// Converts the local time `clock` to UTC. If a daylight saving change skips that local time, the result is empty.
+    /// If the local time occurs twice, the result has both UTC times, in order.
     pub(crate) fn times_of(&self, clock: i64) -> Vec<i64> {
         let Ok(shown) = Timestamp::from_microsecond(clock) else { return Vec::new() };
         match self.rules.to_ambiguous_timestamp(Offset::UTC.to_datetime(shown)).offset() {

@@ -1,10 +1,10 @@
 //! The protocol between the unit supervisor and its clients (`systemctl`, `journalctl`, fleetd): JSON lines on the Unix
 //! socket [`SOCKET`]. Every user may query; only root and administrators may make changes.
 //!
-//! A client writes one [`Request`] a line; the supervisor answers each with one [`Answer`] of the
-//! same `id`, in any order. After [`Method::Subscribe`] lines with an [`Answer::Event`] come at any
-//! time; they carry no `id`. Unknown fields are ignored by both sides, an unknown method is answered
-//! with an error of kind [`ErrorKind::BadRequest`]. A line has at most [`LONGEST_LINE`] bytes.
+//! A client writes one [`Request`] a line; the supervisor answers each with one [`Answer`] of the same `id`, in any
+//! order. Once a client has sent [`Method::Subscribe`], it may receive an [`Answer::Event`] at any time. Events carry
+//! no `id`. Both sides ignore unknown fields. An unknown method is answered with an error of kind
+//! [`ErrorKind::BadRequest`]. A line has at most [`LONGEST_LINE`] bytes.
 //!
 //! ```text
 //! > {"id":1,"method":"start","units":["web.service"],"wait":true}
@@ -107,8 +107,8 @@ pub enum Method {
         /// Text of the file.
         text: String,
     },
-    /// Remove a unit file that [`Method::Submit`] wrote; answers `ok`. A unit that runs stays until
-    /// it is stopped.
+    /// Removes a unit file that [`Method::Submit`] wrote, and answers `ok`. If the unit is running, it stays loaded
+    /// until it is stopped.
     Remove {
         /// Unit name.
         unit: String,

@@ -1,5 +1,5 @@
-//! Units that every machine has, whether or not there are files for them: the usual targets and
-//! the roots of the slice and mount trees. A file of the same name replaces one of these.
+//! Units that every machine has, whether or not there are files for them: the usual targets and the roots of the slice
+//! and mount trees. A unit file replaces the built-in unit of the same name.
 
 const TARGETS: &[(&str, &str)] = &[
     (

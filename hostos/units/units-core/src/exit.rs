@@ -60,8 +60,8 @@ impl Exit {
     }
 }
 
-/// The exit code of a child that could not change its directory. The following codes report other failures before the
-/// program ran.
+/// The exit code of a child that could not change its directory. The constants below are the exit codes for the child's
+/// other setup failures.
 pub const CHDIR: i32 = 200;
 pub const NICE: i32 = 201;
 pub const FDS: i32 = 202;

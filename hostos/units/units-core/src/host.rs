@@ -61,7 +61,7 @@ pub trait Host: UnitFiles {
     fn remove_cgroup(&mut self, id: UnitId, cgroup: &Path) -> bool;
     /// Opens all sockets of a unit. On failure, leaves no socket open and returns a message for the journal.
     fn open_sockets(&mut self, id: UnitId, name: &UnitName, config: &SocketConfig) -> Result<(), String>;
-    /// Performs an effect immediately, so that effects and the other calls happen in the order in which they are made.
+    /// Performs an effect immediately, so that effects stay in order with the core's other calls to the host.
     fn perform(&mut self, effect: Effect<'_>);
 }
 

@@ -235,7 +235,7 @@ impl<H: Host> Units<H> {
         })
     }
 
-    /// Unloads the units whose file was removed, once they have ended and no other unit refers to them.
+    /// Unloads the units whose file was removed. A unit stays loaded until it has ended and no other unit refers to it.
     pub(crate) fn collect_garbage(&mut self) {
         for id in std::mem::take(&mut self.removed) {
             let unit = self.unit(id);

@@ -89,7 +89,8 @@ impl<H: Host> Units<H> {
         }
     }
 
-    /// Handles the end of the triggered unit: starts it again if the path condition still holds, and otherwise waits.
+    /// Handles the end of the triggered unit. If the path condition still holds, starts that unit again. Otherwise the
+    /// path unit goes back to waiting.
     pub(crate) fn path_triggered_changed(&mut self, id: UnitId, triggered: UnitId) {
         if !self.unit(triggered).active.is_down() || self.unit(id).sub != "running" {
             return;

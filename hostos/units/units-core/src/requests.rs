@@ -160,8 +160,8 @@ impl<H: Host> Units<H> {
         }
     }
 
-    /// Queues for unloading the units that have no file and no relation to another unit. Otherwise clients could
-    /// exhaust the memory of PID 1 by querying names that do not exist.
+    /// Queues a unit for unloading if it has no file and no relation to another unit. Without this clean-up, clients
+    /// could exhaust the memory of PID 1 by querying names that do not exist.
     pub fn forget_missing_units(&mut self) {
         let unknown = self.names.values().copied().filter(|id| {
             let unit = self.unit(*id);

@@ -221,8 +221,8 @@ impl<H: Host> Units<H> {
     /// Returns the shutdown deadline as extended for the units in `left`, which have not stopped yet. Returns `None` if
     /// no unit has an explicit stop timeout, or if there is nothing left to wait for.
     ///
-    /// The extension applies even if the unit with the explicit timeout has already stopped, because the units that had
-    /// to wait for that unit only begin to stop afterwards. However, there is no extension if all units with an
+    /// The extension applies even if the unit with the explicit timeout has already stopped. Other units may have
+    /// waited for that unit, and still need their own time to stop. However, there is no extension if all units with an
     /// explicit timeout stopped within the first half of the normal deadline.
     fn stated_end(&self, left: &[UnitId], now: Moment) -> Option<Moment> {
         let shutdown = self.shutdown.as_ref().filter(|shutdown| shutdown.has_explicit_timeout)?;

@@ -1,5 +1,5 @@
-//! The state machine of a socket unit. The unit listens, and starts its service either once for the first client or
-//! once per client.
+//! The state machine of a socket unit. The unit listens for clients. It either starts its service when the first client
+//! arrives, or starts a separate instance for each client.
 
 use std::path::PathBuf;
 
@@ -108,7 +108,8 @@ impl<H: Host> Units<H> {
         Some(self.unit(service).name.clone())
     }
 
-    /// Returns whether the instance for a connection runs or is yet to start. Otherwise the connection can be closed.
+    /// Returns whether a service instance still needs its connection, which is the case if the instance is running or
+    /// is yet to start. Otherwise the connection can be closed.
     pub fn needs_connection(&self, instance: &UnitName) -> bool {
         let unit = self.names.get(instance).map(|id| self.unit(*id));
         unit.is_some_and(|unit| unit.job.is_some() || !unit.active.is_down())

@@ -100,8 +100,8 @@ impl<H: Host> Units<H> {
         }
     }
 
-    /// Schedules the timer's next run. `first` means that the timer has just started. In that case, a scheduled time
-    /// that has already passed triggers one run.
+    /// Schedules the timer's next run. `first` means that the timer has just started. In that case, the timer fires
+    /// once if a scheduled time has already passed.
     fn arm_timer(&mut self, id: UnitId, first: bool) {
         self.correct_last_run(id);
         let now = self.host.now();
@@ -126,8 +126,8 @@ impl<H: Host> Units<H> {
         }
     }
 
-    /// Resets the recorded time of a persistent timer's last run to now, if a wrong clock has left that time in the
-    /// future. The timer would otherwise stay idle until the recorded time.
+    /// Corrects the recorded time of a persistent timer's last run. If a wrong clock has left that time in the future,
+    /// it is reset to the current time. The timer would otherwise stay idle until the recorded time.
     fn correct_last_run(&mut self, id: UnitId) {
         let wall = self.host.wall_clock();
         let timer = self.timer_mut(id);

@@ -70,7 +70,8 @@ pub(crate) fn grow(medium: &mut impl Medium) -> io::Result<bool> {
     write(medium, guid).map(|()| true)
 }
 
-/// Builds sector 0 from `boot_code` and one partition that covers the whole disk and marks it as a GPT disk.
+/// Builds sector 0, which holds `boot_code` and one partition entry. That entry covers the whole disk and marks it as a
+/// GPT disk.
 pub(crate) fn protective_mbr(medium: &impl Medium, boot_code: &[u8]) -> [u8; 512] {
     let mut mbr = [0; 512];
     put(&mut mbr, 0, boot_code);

@@ -84,8 +84,9 @@ impl<M: Medium> Installation<M> {
         Self::write(medium, release, options, request, SHIM_FILE)
     }
 
-    /// Begins an installation like [`Self::begin`], but lets firmware without Secure Boot start GRUB directly. Shim
-    /// would hash GRUB even without Secure Boot, which takes a second on an emulated CPU.
+    /// Begins an installation like [`Self::begin`], but makes the firmware start GRUB directly instead of through shim.
+    /// This is only for firmware without Secure Boot. Shim would hash GRUB even without Secure Boot, which takes a
+    /// second on an emulated CPU.
     pub fn begin_without_shim(
         medium: M,
         release: &Release,

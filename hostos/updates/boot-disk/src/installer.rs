@@ -1,4 +1,4 @@
-//! Builds the contents of an installation medium, which are a release and the boot loaders that load it into memory.
+//! Builds the contents of an installation medium: a release, and the boot loaders that load the release into memory.
 //! The caller packs them into an ISO 9660 filesystem.
 //!
 //! GRUB reads its script from that filesystem, unless UEFI starts GRUB from a USB stick. In that case, GRUB reads a
@@ -15,7 +15,8 @@ use crate::install::{arch_of, efi_names};
 use crate::layout::MIB;
 use crate::{DiskError, Extent, Medium as _, MemoryDisk, Release};
 
-/// The file in an amd64 release that holds GRUB's boot sector for hybrid media, followed by its El Torito image.
+/// The name of a file in an amd64 release. The file holds GRUB's boot sector for hybrid media, followed by GRUB's El
+/// Torito image.
 pub const CD_LOADER_FILE: &str = "grub-cd.zst";
 
 /// The directory of the release on a medium.

@@ -51,8 +51,8 @@ pub(crate) const WIPE: &str = "wipe";
 
 pub(crate) const KERNEL: &str = "vmlinuz";
 pub(crate) const INITRAMFS: &str = "initrd";
-/// The name of the file in a slot that holds the release's full initramfs. A boot disk uses only the root filesystem
-/// that this initramfs contains.
+/// The name under which a slot stores the release's full initramfs. A boot disk uses only the root filesystem inside
+/// this initramfs.
 pub(crate) const ROOT: &str = "root";
 pub(crate) const MANIFEST: &str = "manifest";
 pub(crate) const COMMAND_LINE: &str = "cmdline";

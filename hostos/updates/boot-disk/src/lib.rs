@@ -40,5 +40,6 @@ pub use wipe::Wipe;
 /// What the boot loader prints on the console before it starts an update on trial.
 pub const TRIAL_MESSAGE: &str = "rmachine: trying the update";
 
-/// The feature that a release lists in its manifest if its disk images implement the protocol of QEMU's guest agent.
+/// A feature name for a release's manifest. It means that the release's disk images implement the protocol of QEMU's
+/// guest agent.
 pub const GUEST_AGENT_FEATURE: &str = "guest-agent";

@@ -129,7 +129,8 @@ impl Release {
         Ok(())
     }
 
-    /// Opens the file or device that holds one of the release's files, and returns it with the byte range to read.
+    /// Locates one of the release's files. Returns the open file or device that holds the data, and the byte range to
+    /// read from it.
     fn locate(&self, name: &str) -> std::io::Result<(File, Extent)> {
         if let Some(extent) = self.on_disk.as_ref().and_then(|files| files.payload.get(name)) {
             return Ok((File::open(&self.dir)?, *extent));

@@ -23,7 +23,8 @@ pub(crate) fn all() -> Vec<Disk> {
     names.iter().map(|name| describe(&Path::new("/dev").join(name))).filter(|disk| disk.size > 0).collect()
 }
 
-/// Whether `device` is a disk that firmware may see, and not a file, a loop device or the like.
+/// Returns whether `device` is a physical disk, which firmware may be able to see. Files, loop devices and the like do
+/// not count.
 #[must_use]
 pub fn is_physical(device: &Path) -> bool {
     device.starts_with("/dev") && in_sysfs(device).join("device").exists()

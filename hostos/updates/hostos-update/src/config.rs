@@ -10,8 +10,8 @@ use serde_json::{Value, json};
 use crate::host::Host;
 
 const HOST_KEY: &str = "/etc/ssh/ssh_host_ed25519_key";
-/// The directories in which `rmachine create --hostos` stores settings from the operating system that the server ran
-/// before.
+/// The directories for settings that were kept from the server's previous operating system. `rmachine create --hostos`
+/// stores the settings there.
 const KEPT_DIRECTORIES: [&str; 2] = ["/etc/systemd/network", "/etc/ssh/sshd_config.d"];
 const KEPT_PREFIX: &str = "70-kept";
 /// The maximum size of a config that fits on the boot partition.

@@ -48,8 +48,8 @@ struct LastCheck {
     at: Instant,
     failed: bool,
     note: Option<String>,
-    /// The inputs of the check for updates, apart from the channel itself: the text of the settings and key files, and
-    /// the rejected releases. If an input changes, the next check is due immediately.
+    /// The local inputs of the update check. The first value is the text of the settings and key files, and the second
+    /// lists the rejected releases. If an input changes, the next check is due immediately.
     inputs: (String, Vec<Rejection>),
 }
 

@@ -217,7 +217,8 @@ fn add_boot_entry(host: &Host, partition: &EfiPartition) {
     }
 }
 
-/// Returns the kernel arguments that the owner added to those of the release, such as a console.
+/// Returns the kernel arguments that the owner added, such as a console. These are the arguments in `line`, except for
+/// the release's own (`of_release`) and those that apply only to the current boot.
 fn lasting_arguments(line: &str, of_release: &str) -> Vec<String> {
     let lasts = |argument: &&str| {
         !of_release.split_whitespace().any(|own| own == *argument)

@@ -1,4 +1,5 @@
-//! The commands of `hostos` that install a boot disk, and update, reset or erase the disk that a machine booted from.
+//! Implements the boot disk commands of `hostos`. They install a new boot disk, or they update, reset or erase the
+//! machine's current boot disk.
 //!
 //! Commands fill the spare slot and record the request. Only the daemon takes locks, restarts the machine and decides
 //! whether to keep a release on trial, so an interrupted command leaves nothing half done. The rules are in

@@ -1,4 +1,4 @@
-//! Warns logged-in users of an automatic restart, and decides how long it waits for them.
+//! Warns logged-in users of an automatic restart, and decides how long the restart waits for them.
 //!
 //! There is no utmp. A login is a pseudo-terminal of the host (containers have their own), or a login shell on a console.
 

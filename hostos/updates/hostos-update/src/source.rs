@@ -30,8 +30,8 @@ pub(crate) struct Offer {
 }
 
 impl Offer {
-    /// Opens the release at a URL or in a directory. Its manifest must match `digest` if one is given, and must
-    /// otherwise have a trusted signature. The release must also be for this machine's architecture.
+    /// Opens the release at a URL or in a directory. If `digest` is given, the manifest must match it. Without
+    /// `digest`, the manifest must have a trusted signature. The release must also be for this machine's architecture.
     pub(crate) fn open(host: &Host, address: &str, digest: Option<&str>) -> Result<Self> {
         let file = join(address, MANIFEST_FILE);
         let text = match digest {

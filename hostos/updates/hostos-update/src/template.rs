@@ -35,8 +35,8 @@ const NETWORK: &str = "/etc/systemd/network";
 /// The name prefixes of the files that were generated from a provider's data.
 const PROVIDED: [&str; 2] = ["50-cloud-init-", "zz-cloud"];
 
-/// The paths whose presence prevents making a template, each with a description for the error message. These paths hold
-/// keys and memberships that clones must not share, and that cannot simply be deleted without losing data or access.
+/// The paths that prevent a machine from becoming a template, each with a description for the error message. They hold
+/// keys and memberships, which clones must not share. Simply deleting these paths would lose data or access.
 const OBSTACLES: [(&str, &str); 6] = [
     ("/etc/docker/server-key.pem", "the key of its engine"),
     ("/var/lib/fleet/tls", "its place in a cluster"),

@@ -1,5 +1,5 @@
-//! Applies the steps of an update to the boot disk and the record. The steps are ordered so that a power cut between
-//! any two of them is safe.
+//! Applies the steps of an update to the boot disk and the record. The order of the steps makes a power cut safe
+//! between any two of them.
 //!
 //! The boot loader is set to try an update only right before the planned restart. An unplanned restart therefore boots
 //! the old release, and cannot apply the update outside the maintenance window or without the lock.

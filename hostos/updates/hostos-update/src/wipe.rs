@@ -1,6 +1,6 @@
 //! `hostos reset` and `hostos erase`. They record the request on the boot disk, and PID 1 fulfils it.
 //!
-//! Neither reads the updater's record, so they work on a machine whose state is full or damaged.
+//! Neither command reads the updater's record, so both work on a machine whose state is full or damaged.
 
 use std::path::PathBuf;
 

@@ -81,7 +81,8 @@ pub struct Disk {
     pub boot_medium: bool,
     /// Whether an installation would destroy something.
     pub content: Content,
-    /// More about the content, for people: the filesystems, the installed release, or why the disk is unusable.
+    /// A human-readable description of the disk's content: the filesystems, the installed release, or why the disk is
+    /// unusable.
     pub detail: String,
 }
 

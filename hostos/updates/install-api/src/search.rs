@@ -27,7 +27,8 @@ pub fn is_request(datagram: &[u8]) -> bool {
     datagram.len() >= DATAGRAM_SIZE && datagram.starts_with(REQUEST)
 }
 
-/// An installer's response to a search. The installer accepts ssh connections on port 22 of the sender's address.
+/// An installer's response to a search. The installer accepts ssh connections on port 22, at the address from which
+/// this response came.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 #[non_exhaustive]

@@ -265,7 +265,8 @@ mod tests {
 
     const KERNEL: &[u8] = &[7; 300_000];
 
-    /// A test web server that interrupts each response that exceeds a size limit, and records the requested ranges.
+    /// A web server for tests. It interrupts a response if the response exceeds a size limit, and it records the
+    /// requested ranges.
     struct Server {
         url: String,
         ranges: Arc<Mutex<Vec<String>>>,

@@ -195,9 +195,9 @@ fn without_kernel(entry: &Entry) -> String {
     entry.version.to_string().split('+').next().unwrap_or_default().to_owned()
 }
 
-/// Creates a symlink to a release, named after its version without the kernel suffix. `rmachine` looks for its image
-/// and cloud disks under that name. An existing link is never changed to a later build, because caches treat these
-/// files as immutable.
+/// Creates a symlink to a release. The link's path has the release's version without the kernel suffix. `rmachine`
+/// looks for its image and cloud disks under that name. An existing link is never changed to a later build, because
+/// caches treat these files as immutable.
 fn link_without_kernel(source: &Path, entry: &Entry, arch: Arch) -> Result<(), PublishError> {
     let dir = source.join(without_kernel(entry));
     let link = dir.join(arch.release_directory(entry.flavor));

@@ -35,7 +35,8 @@ pub enum Expectation {
     MayStop,
 }
 
-/// The state of a part. The text in `Waiting` and `Failed` completes a sentence that begins with the part's name.
+/// The state of one part of the machine, such as a unit or the network. The text in `Waiting` and `Failed` completes a
+/// sentence that begins with the part's name.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum State {
     /// The part works. The text identifies its current run, and changes with each restart.

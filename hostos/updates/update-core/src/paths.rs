@@ -9,7 +9,8 @@ pub const BOOT_REPORT: &str = "/run/hostos/boot-report";
 /// The updater's directory on the state disk.
 pub const STATE_DIRECTORY: &str = "/var/lib/hostos/update";
 
-/// The file in [`STATE_DIRECTORY`] in which a release on trial records why it failed, for the old release to read.
+/// The name of a file in [`STATE_DIRECTORY`]. If a release fails its trial, it writes the reason to this file, and the
+/// old release reads it.
 pub const TRIAL_FAILURE: &str = "trial-failure";
 
 /// The file in which `hostos template` lists the paths that PID 1 must remove at this shutdown, one per line.

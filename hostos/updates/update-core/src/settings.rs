@@ -31,7 +31,8 @@ pub struct Settings {
     pub health_timeout: Duration,
     /// How long a new release must stay healthy.
     pub health_settle: Duration,
-    /// Glob patterns for the units and containers that the health check does not expect to run again after an update.
+    /// Glob patterns for units and containers. If a name matches, the health check does not expect that unit or
+    /// container to run again after an update.
     pub health_ignore: Vec<String>,
 }
 

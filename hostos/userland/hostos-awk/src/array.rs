@@ -12,8 +12,8 @@ use crate::{Error, format, shown};
 #[derive(Debug, Default)]
 pub(crate) struct Array {
     pub(crate) elements: RefCell<IndexMap<Text, Value>>,
-    /// Whether the value is known to be an array. It is false for an unset variable that was passed to a function,
-    /// until the caller or the function uses it as an array.
+    /// Whether the value is known to be an array. When an unset variable is passed to a function, this flag starts as
+    /// false. It becomes true once the caller or the function uses the variable as an array.
     pub(crate) is_used: Cell<bool>,
 }
 

@@ -131,7 +131,7 @@ impl Streams {
     }
 
     /// Flushes standard output before awk waits for input, so that `tail -f | awk` shows each line immediately. Does
-    /// nothing while a pipe to a command such as `sort` is open, so that awk's output and the command's output appear
+    /// nothing while awk has an open pipe to a command such as `sort`. This keeps awk's output and the command's output
     /// in the same order as with other awks.
     pub(crate) fn flush_before_waiting(&mut self) -> Result<(), Error> {
         if self.outputs.values().any(|(_, child)| child.is_some()) { Ok(()) } else { self.flush_stdout() }

@@ -38,7 +38,8 @@ pub(crate) enum Body {
 }
 
 impl Request {
-    /// Builds the request from the options, and appends any parts that belong in the URL to `url`.
+    /// Builds the request from the options. If the options add to the URL, as `-G` does with the data, the additions
+    /// are appended to `url`.
     pub(crate) fn new(options: &Options, index: usize, url: &mut Url) -> Result<Self, CurlError> {
         let wanted = &options.request;
         let mut request = Self {
@@ -206,8 +207,8 @@ impl Request {
 /// Returns the request's path and query as the user wrote them in `text`. The parsed URL cannot be used for this,
 /// because parsing escapes quotes and braces and turns backslashes into slashes.
 ///
-/// `parsed` is the result of parsing `text`. `url` is `parsed` plus anything that the options appended, and that
-/// addition is appended to the result too.
+/// `parsed` is the result of parsing `text`. `url` is the final URL, to which the options may have appended something.
+/// The result includes that addition.
 pub(crate) fn written_target(text: &str, parsed: &Url, url: &Url) -> Option<String> {
     const REJECTED_BY_HYPER: &AsciiSet = &CONTROLS.add(b'"').add(b'<').add(b'>').add(b'`');
     let text =

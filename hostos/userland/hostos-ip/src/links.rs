@@ -33,8 +33,8 @@ pub(crate) struct Link {
     pub(crate) kind: Option<String>,
     /// The link's counters, if they were requested.
     statistics: Option<Stats64>,
-    /// Whether the link is left out of the output, because the command asks for the ports of a `master` and this link
-    /// is not one of them.
+    /// Whether the link is left out of the output. A command with `master NAME` hides every link that is not a port of
+    /// `NAME`.
     pub(crate) is_hidden: bool,
     alternative_names: Vec<String>,
 }

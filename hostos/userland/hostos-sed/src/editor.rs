@@ -1,4 +1,4 @@
-//! The main cycle of sed, which reads a line, runs the commands whose addresses select it, and prints it.
+//! The main cycle of sed. Each cycle reads a line, runs the commands that apply to that line, and prints the result.
 
 use std::collections::BTreeMap;
 use std::ffi::OsStr;

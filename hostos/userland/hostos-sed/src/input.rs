@@ -104,7 +104,7 @@ impl<'a> Input<'a> {
 }
 
 impl Drop for Input<'_> {
-    /// Seeks back over input that was buffered but not used, so that `cat` in `(sed 1q; cat) < file` continues after
+    /// Seeks back over input that was buffered but not used. In `(sed 1q; cat) < file`, this lets `cat` continue after
     /// the last line that sed read.
     fn drop(&mut self) {
         if let Some((_, reader)) = &mut self.open {

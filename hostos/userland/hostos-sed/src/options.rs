@@ -33,7 +33,8 @@ const VERSION: &str =
     concat!("sed (rmachine) ", env!("CARGO_PKG_VERSION"), ", compatible with GNU sed 4.9\n");
 
 const SHORT: &[u8] = b"nefErisuzlb";
-/// The long options, each with its short form or a placeholder letter that is not in [`SHORT`].
+/// The long options, each with its short form. An option without a short form has a placeholder letter, which is not in
+/// [`SHORT`].
 const LONG: [(&str, u8); 18] = [
     ("binary", b'b'),
     ("debug", b'D'),

@@ -294,7 +294,8 @@ impl<'a> Parser<'a> {
         }
     }
 
-    /// Reads the text of `a`, `i` or `c`, from the same line or, after a backslash, from the next line.
+    /// Reads the text argument of `a`, `i` or `c`. The text starts on the same line, or on the next line if a backslash
+    /// and a line break follow the command.
     fn text(&mut self) -> Result<Vec<u8>> {
         if self.eat(b'\\') {
             if self.rest.is_empty() {

@@ -8,8 +8,8 @@ use crate::sys::fd;
 
 /// The lowest descriptor that the shell may allocate. Lower numbers are reserved for scripts.
 pub(crate) const FIRST_FREE: RawFd = 10;
-/// The lowest number for a private descriptor, unless the limit on open files is too low for it. The numbers below it
-/// stay free, so that `{name}>file` allocates the same numbers as in bash.
+/// The lowest number for a private descriptor. Lower numbers stay free, so that `{name}>file` allocates the same
+/// numbers as in bash. This minimum does not apply if the limit on open files is too low.
 const FIRST_PRIVATE: RawFd = 30;
 
 #[derive(Default)]

@@ -68,8 +68,8 @@ pub(crate) struct Position {
     pub(crate) has_redirected_input: bool,
     /// Whether this process is running a function or builtin that was called with redirections.
     pub(crate) is_in_redirected_call: bool,
-    /// Whether this process is running `-c`, `eval`, `source`, a trap, a substitution, or the simple command that it
-    /// was forked for.
+    /// Whether this process is running evaluated text: `-c`, `eval`, `source`, a trap or a substitution. Also true if
+    /// the process was forked to run just one simple command.
     pub(crate) is_in_text: bool,
     /// The depth of `eval`, `source` and substitutions, which `set -x` shows.
     pub(crate) evaluations: usize,

@@ -77,8 +77,8 @@ fn read_optional(path: &std::path::Path) -> Result<String> {
     }
 }
 
-/// Returns whether a pattern matches `name` and no negated (`!`) pattern does. Brackets are literal, as in
-/// `[host]:port`.
+/// Returns whether `name` matches at least one ordinary pattern and no negated (`!`) pattern. Brackets are literal, as
+/// in `[host]:port`.
 fn matches<'a>(patterns: impl Iterator<Item = &'a str>, name: &str) -> bool {
     let fits = |pattern: &&str| {
         let pattern = pattern.trim_start_matches('!').to_lowercase().replace('[', "\\[");

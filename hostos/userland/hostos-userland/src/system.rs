@@ -17,8 +17,8 @@ pub(crate) fn flock(descriptor: RawFd, operation: i32) -> nix::Result<()> {
     Errno::result(unsafe { libc::flock(descriptor, operation) }).map(drop)
 }
 
-/// Adds the default daylight saving rule to a `TZ` that lacks one, because the time library that these programs use
-/// rejects such a `TZ`.
+/// Adds the default daylight saving rule to `TZ` if the rule is missing. The programs' time library would otherwise
+/// reject the value.
 ///
 /// Must be called before there is a second thread.
 pub(crate) fn complete_time_zone() {

@@ -11,8 +11,8 @@ use std::process::ExitCode;
 use clap::Parser;
 use units_api::{Client, INVALID_SETTING_PREFIX, Method, SOCKET, TRANSIENT_KEY, UnitState};
 
-/// The first line of every unit file that this program writes, by which it recognises its own units. The file's
-/// location is not enough, because other units, such as fleet's, are below `/run` too.
+/// The first line of every unit file that this program writes. The program recognises its own units by this line. The
+/// file's location is not enough, because other units, such as fleet's, are below `/run` too.
 const HEADER: &str = "# Created by systemd-run.\n";
 
 /// Run a command as a service of its own

@@ -169,8 +169,8 @@ impl Captures {
     }
 }
 
-/// Returns the length of a bracket expression from after its `[` through its `]`, or `None` if it is not closed.
-/// Callers use this to find the end of a pattern or to quote parts of it.
+/// Returns the length of a bracket expression, or `None` if it is not closed. `text` starts after the opening bracket,
+/// and the length includes the closing bracket. Callers use this to find the end of a pattern or to quote parts of it.
 pub fn brackets_length(text: &[u8]) -> Option<usize> {
     let mut at = usize::from(text.starts_with(b"^"));
     at += usize::from(text[at..].starts_with(b"]"));

@@ -260,7 +260,8 @@ impl Parser<'_> {
         self.operator_length(operator).map(|length| self.rest = &self.rest[length..]).is_some()
     }
 
-    /// Returns the length of this operator if it comes next. The basic syntax writes it with a backslash.
+    /// Returns the length of `operator` if the remaining pattern starts with it. In the basic syntax, the operator is
+    /// preceded by a backslash, which counts towards the length.
     fn operator_length(&self, operator: u8) -> Option<usize> {
         let escaped = [b'\\', operator];
         let written = if self.options.syntax == Syntax::Basic { &escaped[..] } else { &escaped[1..] };

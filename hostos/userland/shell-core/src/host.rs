@@ -62,7 +62,8 @@ pub trait Host {
     fn capture(&mut self, commands: &List) -> Result<Bytes>;
     /// Parses and runs the text in backquotes, and returns its output without trailing newlines.
     fn capture_text(&mut self, text: &[u8]) -> Result<Bytes>;
-    /// Starts commands, and returns the path of a pipe to their input (`is_written`) or from their output.
+    /// Starts the commands of a process substitution, and returns the path of a pipe. If `is_written` is true, the pipe
+    /// leads to their input. Otherwise it carries their output.
     fn pipe_path(&mut self, commands: &List, is_written: bool) -> Result<Bytes>;
     /// Returns the present value of a variable such as `RANDOM`.
     fn computed(&mut self, name: &str) -> Value;
@@ -78,7 +79,8 @@ pub trait Host {
     fn tilde(&self, prefix: &[u8]) -> Option<Bytes>;
     /// Expands a text as a prompt.
     fn prompt(&mut self, text: &[u8]) -> Bytes;
-    /// Formats seconds since 1970 as strftime(3) does. -1 is now, and -2 the start of the shell.
+    /// Formats seconds since 1970 as strftime(3) does. The value -1 means the current time, and -2 means the time when
+    /// the shell started.
     fn format_time(&self, format: &[u8], seconds: i64) -> Bytes;
     /// Reports a problem after which the command continues.
     fn warn(&self, message: &str);

@@ -49,7 +49,8 @@ fn is_mounted(world: &World, place: &str) -> bool {
     mounts.lines().any(|line| line.split(' ').nth(1) == Some(place))
 }
 
-/// Checks a mount unit in the form that Butane writes: with a udev symlink, a prior filesystem check, and no type.
+/// Checks a mount unit in Butane's style. The unit names its device by a udev symlink, requires a filesystem check, and
+/// gives no filesystem type.
 #[test]
 fn a_filesystem_is_found_by_its_label_and_type() {
     let (Some(world), Some(disk)) = (World::with_own_mounts(), Disk::attach()) else { return };

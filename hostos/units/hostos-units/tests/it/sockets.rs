@@ -33,7 +33,8 @@ fn a_socket_may_have_an_abstract_name() {
     assert_eq!(stream.read_to_string(&mut text).expect("it is closed"), 0);
 }
 
-/// Simulates a kernel without IPv6 by running the supervisor inside another supervisor that denies it IPv6 sockets.
+/// Simulates a kernel without IPv6. The supervisor under test runs inside a second supervisor, which forbids it to
+/// create IPv6 sockets.
 #[test]
 fn a_bare_port_is_open_where_there_is_no_ipv6() {
     let cgroup = tempfile::tempdir().expect("temp dir");

@@ -67,8 +67,8 @@ pub(crate) fn check(section: &Section<'_>) -> Result<(), String> {
     Ok(())
 }
 
-/// Returns the last value of a boolean key, without warning if it is invalid. Another directive table reads the same
-/// key and already gives that warning.
+/// Returns the last value of a boolean key. An invalid value causes no warning here, because another directive table
+/// reads the same key and already warns about it.
 fn last_flag(section: &Section<'_>, key: &str) -> Option<bool> {
     parse_bool(&section.text(key)?)
 }

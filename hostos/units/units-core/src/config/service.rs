@@ -196,7 +196,8 @@ directives! {
     "PermissionsStartOnly" => pub permissions_start_only: bool = section.flag(key, false);
     /// Whether the sockets passed to the program are non-blocking.
     "NonBlocking" => pub non_blocking: bool = section.flag(key, false);
-    /// The socket units whose sockets the service receives, in addition to the socket units that start it.
+    /// Additional socket units that pass their sockets to this service. The service also receives the sockets of the
+    /// units that start it.
     "Sockets" => pub(crate) sockets: Vec<String> = section.names(key);
     /// Whether the unit sets its own stop timeout.
     "TimeoutStopSec TimeoutSec" => pub(crate) explicit_timeout_stop: bool = has_stop_timeout(section);

@@ -34,7 +34,7 @@ pub enum Node {
     Link(PathBuf),
 }
 
-/// A function that inspects a host path. It returns `None` if the path is missing, and an error as a message for the
+/// A function that inspects a host path. It returns `None` if the path is missing. Its error value is a message for the
 /// journal.
 pub type Inspect<'a> = &'a dyn Fn(&Path) -> Result<Option<Node>, String>;
 
@@ -44,7 +44,8 @@ pub type Inspect<'a> = &'a dyn Fn(&Path) -> Result<Option<Node>, String>;
 pub enum Source {
     /// An empty file or directory without permissions.
     Inaccessible,
-    /// A bind mount of a host path as it was before the first step. `recursive` includes the submounts.
+    /// A bind mount of the host path `from`. The mount shows what that path held before the plan's first step. If
+    /// `recursive` is true, submounts are included.
     Bind { from: PathBuf, recursive: bool },
     /// A new procfs with these options.
     Proc(String),

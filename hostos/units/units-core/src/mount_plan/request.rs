@@ -100,7 +100,8 @@ impl Request {
         }
     }
 
-    /// Keeps the files that the supervisor creates for the service visible, even if a mount hides their parent.
+    /// Adds mounts for the files that the supervisor creates for the service. These files then stay visible even if
+    /// another mount hides their parent directory.
     fn add_own_files(
         &mut self,
         config: &ServiceConfig,

@@ -31,8 +31,8 @@ pub(super) fn fetch(host: &Host, named: Option<&str>, line: &str) -> Result<Rele
     Ok(offer.release)
 }
 
-/// Returns the URL of the release on the `rmachine pxe serve` server that booted this machine. The URL is derived from
-/// the Ignition config's URL in `line`, the kernel command line.
+/// Returns the release's URL if this machine booted from `rmachine pxe serve`. The URL is derived from the Ignition
+/// config's URL in `line`, the kernel command line.
 fn of_pxe_server(line: &str) -> Option<String> {
     let (server, _) = kernel_argument(line, "ignition.config.url")?.split_once("/ignition?")?;
     let suffix = if Arch::NATIVE.is_amd64() { String::new() } else { format!("-{}", Arch::NATIVE) };

@@ -14,8 +14,8 @@ use nix::sys::stat::{Mode, SFlag, mknod};
 
 use crate::host::Host;
 
-/// The paths below `/var` that are not copied. They are either recreated at boot, or in use, which would make a copy
-/// inconsistent.
+/// The paths below `/var` that are not copied. Some are recreated at boot. The others are in use, so a copy of them
+/// would be inconsistent.
 const LEFT_OUT: [&str; 7] = [
     ".etc/work",
     "lib/docker",

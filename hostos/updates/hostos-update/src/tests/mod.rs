@@ -19,7 +19,7 @@ use crate::host::{Host, IMAGE_KEYS, SETTINGS, now, replace};
 
 struct Machine {
     host: Host,
-    /// The signing keys for the two release keys that the image trusts: the main key and the spare key.
+    /// The private halves of the image's two trusted release keys: the main key and the spare key.
     keys: [SigningKey; 2],
     _root: tempfile::TempDir,
 }

@@ -15,8 +15,8 @@ pub(super) enum Flow {
 }
 
 impl Flow {
-    /// Converts the control flow at the end of a loop's body to the control flow after the loop. Returns `None` if the
-    /// loop continues.
+    /// Decides whether a loop ends, given the control flow that its body produced. Returns `None` if the loop
+    /// continues, and otherwise the control flow after the loop.
     fn ends_loop(self) -> Option<Self> {
         match self {
             Self::Normal | Self::Continue => None,

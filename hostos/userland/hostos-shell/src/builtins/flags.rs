@@ -75,7 +75,8 @@ impl Flags {
     }
 }
 
-/// Returns the operands of a builtin that has no options, and whose operands may start with a dash.
+/// Returns a builtin's operands, skipping a leading `--`. This is for builtins without options, where an operand may
+/// start with a dash.
 pub(super) fn operands(words: &[Bytes]) -> &[Bytes] {
     if words.first().is_some_and(|word| word == b"--") { &words[1..] } else { words }
 }

@@ -154,8 +154,8 @@ impl Shell {
         judge(self, status, had_trap)
     }
 
-    /// Handles a command's failure: runs the `ERR` trap if it was set before the command (`had_trap`), and exits under
-    /// `set -e`.
+    /// Handles a command's failure: runs the `ERR` trap, and exits under `set -e`. The trap runs only if `had_trap` is
+    /// true, meaning that the trap was set before the command started.
     fn judge(&mut self, status: i32, had_trap: bool) -> Outcome {
         if status == 0 || self.position.conditions > 0 {
             return Ok(status);

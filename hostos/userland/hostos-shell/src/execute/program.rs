@@ -42,7 +42,8 @@ impl Shell {
         Ok(self.wait_foreground(&[pid], || fields.join(&b' '))[0])
     }
 
-    /// Returns whether a program may replace this process, because the shell has nothing left to do after the program.
+    /// Returns whether a program may replace this process. That is allowed only if the shell has nothing left to do
+    /// after the program.
     pub(super) fn may_replace(&self, turn: Turn) -> bool {
         turn == Turn::Only || (turn == Turn::Last && self.traps.is_empty() && !self.is_interactive())
     }

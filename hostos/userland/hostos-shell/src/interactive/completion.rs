@@ -76,7 +76,8 @@ impl Shell {
     }
 }
 
-/// Returns the finished words of the last command in an unfinished line, and the word that is being typed.
+/// Splits the last command of an unfinished line into words. Returns the finished words, and the word that is being
+/// typed.
 fn last_command(line: &str) -> (Vec<&str>, &str) {
     let mut words = Vec::new();
     let mut start = 0;

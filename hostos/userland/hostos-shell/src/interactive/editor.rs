@@ -97,7 +97,8 @@ impl Editor {
         }
     }
 
-    /// Extends the line to the common prefix of the completions, or lists them if that adds nothing.
+    /// Extends the line to the common prefix of the completions. If there are several completions and their common
+    /// prefix adds nothing, lists them instead.
     fn go_on(&mut self, before: &str, completions: &[String]) -> io::Result<()> {
         let Some(first) = completions.first() else { return Ok(()) };
         let common = completions.iter().fold(first.as_str(), |common, completion| {

@@ -97,8 +97,8 @@ impl Jobs {
         self.list.retain(|job| job.id != id);
     }
 
-    /// Returns the combined state of the processes. The state is running if any process is running, and otherwise
-    /// stopped if any process is stopped. If all have ended, it is the state of the last process.
+    /// Returns the combined state of the processes. If any process is running, the result is "running". Otherwise, if
+    /// any process is stopped, the result is "stopped". If all have ended, the result is the state of the last process.
     pub(crate) fn progress(&self, pids: &[Pid]) -> Progress {
         let known = pids.iter().filter_map(|pid| self.children.get(pid).copied());
         known

@@ -8,8 +8,8 @@ use crate::shell::Shell;
 use crate::sys::process::Pid;
 use crate::sys::{fd, signal};
 
-/// The maximum number of times that the shell stops itself while it waits to be put in the foreground. The kernel
-/// ignores such a stop for an orphaned process group, so without a limit a shell in such a group would loop forever.
+/// The maximum number of times that the shell stops itself while it waits to be put in the foreground. If the shell's
+/// process group is orphaned, the kernel ignores these stops. Without a limit, the shell would then loop forever.
 const MAX_STOPS: usize = 16;
 
 pub(super) fn set_group(pid: Pid, group: Pid) {

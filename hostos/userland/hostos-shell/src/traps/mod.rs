@@ -20,7 +20,8 @@ pub(crate) const RETURN: i32 = signal::LAST + 3;
 pub(crate) struct Traps {
     /// The command of each trap. An empty command ignores the signal.
     pub(crate) commands: BTreeMap<i32, Bytes>,
-    /// The parent shell's traps. A subshell prints them until it sets its own trap, so that `saved=$(trap)` works.
+    /// The parent shell's traps. In a subshell, `trap` lists these traps until the subshell sets a trap of its own.
+    /// This makes `saved=$(trap)` work.
     pub(crate) inherited: Option<BTreeMap<i32, Bytes>>,
     /// The running traps, innermost last.
     pub(crate) running: Vec<Running>,

@@ -1,4 +1,5 @@
-//! Compares two texts under `diff`'s options for what to ignore, and writes the normal and the unified format.
+//! Compares two texts, and writes the differences in the normal or the unified format. It supports the `diff` options
+//! that ignore some differences.
 
 use std::ops::Range;
 

@@ -223,8 +223,8 @@ fn escaped(text: &[u8], operators: &[u8]) -> Vec<u8> {
 }
 
 /// Rewrites misplaced operators in an extended pattern, because our regex engine follows the stricter rules of `sed
-/// -E`. grep treats a `{` without a count and an unmatched `)` as literals, and ignores a repetition that has nothing
-/// to repeat.
+/// -E`. In grep, an unmatched `)` is a literal, and so is a `{` without a count. A repetition is ignored if it has
+/// nothing to repeat.
 fn without_stray_operators(mut rest: &[u8]) -> Vec<u8> {
     let mut pattern = Vec::new();
     let mut depth = 0_usize;

@@ -101,8 +101,8 @@ pub(super) struct Searcher<'a> {
     end: u8,
     has_colour: bool,
     has_printed: bool,
-    /// The line number that follows the last printed line. Printing any other line next starts a new group of context
-    /// lines.
+    /// The number of the line after the last printed line. If the next line to be printed has a different number, it
+    /// starts a new group of context lines.
     adjacent: Option<usize>,
     /// Whether a line of this file was suppressed because it is not text.
     has_withheld: bool,

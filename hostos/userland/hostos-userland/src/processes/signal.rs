@@ -191,8 +191,8 @@ pub(crate) fn pidof(args: Vec<OsString>) -> ExitCode {
     ExitCode::from(if found.is_empty() { NOTHING } else { 0 })
 }
 
-/// Returns whether a process has this name. Also checks the first argument, because the kernel truncates names to 15
-/// bytes.
+/// Returns whether a process has this name. The kernel truncates process names to 15 bytes, so a longer `name` is also
+/// compared with the file name in `argv[0]`.
 fn is_called(process: &Process, name: &str) -> bool {
     let program = process.arguments.first().and_then(|path| path.rsplit('/').next());
     process.name == name || name.len() > 15 && program == Some(name)

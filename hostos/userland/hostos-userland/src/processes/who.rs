@@ -1,5 +1,6 @@
-//! `who`. The machine has no utmp, so logins are found among the processes. A session with one of the host's terminals
-//! counts as a login if its leader is a login shell or its terminal is a pseudo-terminal.
+//! `who`. The machine has no utmp, so logins are found among the processes. To count as a login, a session must have
+//! one of the host's terminals. In addition, either that terminal must be a pseudo-terminal, or the session's leader
+//! must be a login shell.
 
 use std::ffi::OsString;
 use std::fs;
@@ -62,9 +63,9 @@ pub(crate) fn run(args: Vec<OsString>) -> ExitCode {
     })
 }
 
-/// Returns whether a process leads a session with a terminal, and either is a login shell or has a pseudo-terminal, as
-/// under `ssh -t`. Processes in containers do not count. They are recognized by having a second PID, in their own
-/// namespace.
+/// Returns whether a process counts as a login. It must lead a session with a terminal. It must also be a login shell,
+/// or have a pseudo-terminal, as under `ssh -t`. Processes in containers do not count. They are recognized by having a
+/// second PID, in their own namespace.
 fn is_login(process: &Process) -> bool {
     if process.terminal == 0 || process.pid != process.session {
         return false;

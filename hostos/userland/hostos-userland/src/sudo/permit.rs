@@ -98,8 +98,8 @@ pub(super) fn check(uid: u32, call: &Call, directory: &Path) -> Result<Permit, S
     }
 }
 
-/// Finds a program, and returns its path with the directory resolved. The last component is not resolved, because most
-/// programs are symlinks to the same executable and could then not be told apart.
+/// Finds a program, and returns its path with the directory resolved. The last component is not resolved. Most programs
+/// are symlinks to the same executable, so resolving them would make them indistinguishable.
 fn find(name: &str, path: &str, directory: &Path) -> Option<String> {
     let name = if name.contains('/') { directory.join(name) } else { name.into() };
     let found = crate::which::find(&name, path.as_ref()).into_iter().next()?;

@@ -233,8 +233,8 @@ impl Packer<'_> {
     }
 }
 
-/// Returns the name and ID of the user or group to store in the archive. They come from `requested`, the value of
-/// `--owner` or `--group`, or else from the file's ID `own`.
+/// Returns the name and ID of the user or group to store in the archive. `requested` is the value of `--owner` or
+/// `--group`. If it is `None`, the result comes from `own`, the file's user or group ID.
 fn account<'a>(ids: &'a Ids, requested: Option<&'a str>, own: u32) -> io::Result<(&'a str, u32)> {
     let by_number = |id| (ids.name(id).unwrap_or_default(), id);
     let Some(text) = requested else { return Ok(by_number(own)) };
@@ -262,7 +262,8 @@ fn data_extents(file: &File, size: u64) -> io::Result<Vec<Range<u64>>> {
     Ok(extents)
 }
 
-/// Returns the name to store for a path, without trailing slashes or a prefix that would escape the target directory.
+/// Returns the name under which a path is stored in the archive. Trailing slashes are removed. Unless
+/// `is_absolute_allowed` is set, also removes any prefix that would escape the target directory.
 fn member_name(path: &Path, is_absolute_allowed: bool) -> &[u8] {
     let mut name = without_final_slashes(path.as_os_str().as_bytes());
     let leads_out =

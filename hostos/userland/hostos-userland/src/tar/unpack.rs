@@ -132,9 +132,9 @@ impl Unpacker<'_> {
         Ok(())
     }
 
-    /// Returns whether `path` already is a directory that can be kept for the directory `member`. A symlink to a
-    /// directory normally does not count, and is replaced. Such a symlink does count on a read-only filesystem, because
-    /// paths such as `/opt` are symlinks in the host's read-only root.
+    /// Returns whether `path` is already a directory, and can therefore be kept when the directory `member` is
+    /// extracted. A symlink to a directory normally does not count, and is replaced. Such a symlink does count on a
+    /// read-only filesystem, because paths such as `/opt` are symlinks in the host's read-only root.
     fn is_directory(&self, member: &Member<'_>, path: &Path) -> bool {
         let is_read_only =
             |parent: &Path| statvfs(parent).is_ok_and(|it| it.flags().contains(FsFlags::ST_RDONLY));

@@ -44,8 +44,8 @@ fn unlink(parent: &Node, name: &OsStr, node: &Node) -> Result<()> {
     if node.metadata.is_dir() { fs::remove_dir(at) } else { fs::remove_file(at) }
 }
 
-/// Removes the files below `path` that have been unused for longer than the age in the `tmpfiles.d` line `line`. Files
-/// that have their own configuration line in `all` are kept.
+/// Removes old files below `path`. A file is old if it has been unused for longer than the age in `line`, a
+/// `tmpfiles.d` entry. A file is kept if it has its own entry in `all`.
 pub(super) fn clean(root: &Root, line: &Line, path: &Path, all: &[Line]) -> Result<()> {
     if !"dDeCX".contains(line.kind) {
         return Ok(());

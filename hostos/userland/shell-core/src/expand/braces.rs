@@ -51,8 +51,8 @@ fn expand_range(word: &Word, mut range: Range<usize>, depth: usize) -> Result<Ve
     Ok(texts)
 }
 
-/// Returns the comma-separated ranges in the braces that open at `word.braces[index]`, or `None` if they are not
-/// closed.
+/// Splits the text between a pair of braces at its commas, and returns each item's range. The opening brace is at
+/// `word.braces[index]`. Returns `None` if there is no closing brace.
 fn items(word: &Word, index: usize) -> Option<Vec<Range<usize>>> {
     let mut items = Vec::new();
     let mut start = word.braces[index] + 1;

@@ -86,12 +86,12 @@ impl Expander<'_> {
         Ok(())
     }
 
-    /// Returns the separator with which to join array keys or variable names, in the two cases where bash does not join
-    /// them like array elements. Otherwise returns `None`.
+    /// Returns a special separator for joining array keys or variable names. Bash normally joins them like array
+    /// elements, and the result is then `None`. There are two exceptions:
     ///
-    /// First, with an empty `IFS`, the `*` form gives a single field even without quotes. Second, where the result is a
-    /// single string, as in an assignment, the `@` form is joined like the `*` form. The second case does not apply to
-    /// unquoted keys or with an empty `IFS`.
+    /// - With an empty `IFS`, the `*` form gives a single field even without quotes.
+    /// - Where the result is a single string, as in an assignment, the `@` form is joined like the `*` form. This does
+    ///   not apply to unquoted keys, or if `IFS` is empty.
     fn glue(&self, operator: &Operator, place: &Place<'_>, mark: Mark) -> Option<Bytes> {
         let is_keys = match operator {
             Operator::Keys => true,

@@ -1,8 +1,8 @@
 //! Parses text into commands, by recursive descent over bytes.
 //!
 //! There is no separate tokenizer, because the meaning of a byte depends on the grammatical context. The parser
-//! requests another line only if the command is incomplete, because the rest of the input may be data for that command,
-//! or an archive.
+//! requests another line only if the command is incomplete. It must not read ahead, because the rest of the input may
+//! be data for that command, or an archive.
 
 mod alias;
 mod compound;

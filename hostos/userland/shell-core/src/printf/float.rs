@@ -96,8 +96,8 @@ impl Decimal {
         }
     }
 
-    /// Returns whether the nearest `long double` is greater than this number, or `None` if they are equal or the number
-    /// is too long to decide.
+    /// Returns whether the nearest `long double` is greater than this number. Returns `None` if the two are equal, or
+    /// if the number has too many digits to compare.
     fn is_larger_in_binary(&self) -> Option<bool> {
         let length = self.digits.len() as i64;
         let numerator = u128::from(self.text(0..length).parse::<u64>().ok()?);

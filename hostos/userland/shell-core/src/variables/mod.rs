@@ -130,8 +130,8 @@ impl Variables {
         self.store(name, text).set(Attribute::Exported, true);
     }
 
-    /// Keeps a variable that was assigned before the running command's name, so that the variable outlives the command.
-    /// An example is `A=1 export A`.
+    /// Makes a temporary variable outlive the running command. A variable is temporary if its assignment precedes the
+    /// command's name, as in `A=1 export A`.
     pub fn make_lasting(&mut self, name: &str) {
         let temporary = self.scopes.last_mut().filter(|scope| scope.is_temporary);
         if let Some(variable) = temporary.and_then(|scope| scope.variables.remove(name)) {
