@@ -32,16 +32,16 @@ pub(crate) enum Verdict {
     NotYet(Option<String>),
 }
 
-/// Returns why a unit with this content has failed on some machine. Returns `None` if it has not, if the request fails,
-/// or if the server is the original fleetd, which does not report failures.
+/// Returns why a unit with this content has failed on some machine. Returns `None` if the unit has not failed, or if
+/// the query fails. The original fleetd does not report failures, so it always gives `None`.
 pub(crate) async fn failure(client: &Client, name: &str, hash: &str) -> Option<String> {
     let mut reports = client.why(name).await.ok()?.reports?.into_iter();
     Some(reports.find(|report| report.hash == hash && report.outcome == Outcome::Failed)?.sentence)
 }
 
 impl Awaited {
-    /// Begins to wait for `unit`. Its options must be the new content, but its current and desired states must be from
-    /// before the start was requested. A simple service is active immediately, so it counts as running only once it has
+    /// Begins to wait for `unit`. `unit` must hold the new options, together with the current and desired states from
+    /// before the start request. A simple service is active immediately, so it counts as running only once it has
     /// stayed active for `steady`.
     pub(crate) fn new(unit: &Unit, steady: Duration) -> Self {
         let options = UnitOptions(unit.options.clone());

@@ -1,7 +1,7 @@
 //! fleet's command line: submit units to a cluster, start and stop them, see where they are and why.
 //!
-//! Each command is a file in `commands`; all speak to one fleetd through `fleet-client`, over its
-//! unix socket, over mutual TLS, or through ssh.
+//! Each command is a file in `commands`; every command talks to a single fleetd through `fleet-client`, over its unix
+//! socket, over mutual TLS, or through ssh.
 
 #[macro_use]
 extern crate quiet_stdout;

@@ -13,7 +13,8 @@ use crate::cli::Global;
 use crate::client::Transport;
 use crate::error::CliError;
 
-/// Routes a transport through another host. A socket path refers to that host, and an address is dialled from there.
+/// Tunnels a transport through the ssh host `tunnel`. A Unix socket is then opened on the ssh host, and a TCP
+/// connection is made from the ssh host.
 pub(crate) fn through_ssh(
     global: &Global,
     tunnel: &str,
@@ -61,8 +62,8 @@ pub(crate) fn ssh_options(global: &Global) -> Vec<String> {
 /// which to read the answer.
 const ANSWERS: &str = "FLEETCTL_ANSWERS";
 
-/// Returns the environment that makes fleetctl the askpass program of `ssh`. `ssh` normally prompts on the terminal,
-/// but scripts write the answer to fleetctl's standard input.
+/// Returns the environment that makes `ssh` use fleetctl as its askpass program. This lets a script answer a prompt
+/// through fleetctl's standard input, whereas `ssh` would normally read the answer from the terminal.
 pub(crate) fn askpass_environment() -> Vec<(&'static str, OsString)> {
     let Some(program) = std::env::current_exe().ok().filter(|it| it.ends_with("fleetctl")) else {
         return Vec::new();

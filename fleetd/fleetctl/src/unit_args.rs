@@ -77,8 +77,9 @@ pub(crate) fn has_own_file(instance: &str, template: &str) -> bool {
 }
 
 /// Resolves an argument to a unit, and submits the unit if the cluster lacks it. The search order is the stored unit,
-/// its file, the stored template, and the template's file. A stored unit that differs from its file is replaced if
-/// `replace` lists its state. If `replace` lists only other states, the unit stays unchanged and the result is `None`.
+/// its file, the stored template, and the template's file. `replace` applies when the stored unit differs from its
+/// file. If `replace` lists the unit's target state, the unit is replaced. If it lists only other states, the unit
+/// stays unchanged and the result is `None`.
 pub(crate) async fn submitted(
     client: &Client,
     arg: &str,
@@ -147,7 +148,8 @@ async fn keep_or_replace(
     }
 }
 
-/// Returns the local content to compare an existing unit with: its own file, or else its template's file.
+/// Reads the local file of an existing unit, for comparison with the stored content. If the unit has no file of its
+/// own, reads its template's file.
 fn local_content(file: &Path, name: &UnitName) -> Result<Option<(UnitOptions, &'static str)>, CliError> {
     if file.exists() {
         return Ok(Some((read_unit(file, name)?, "unit file")));

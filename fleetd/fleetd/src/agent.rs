@@ -1,7 +1,8 @@
 //! The agent of this machine: runs the machine's assigned units, and reports their states.
 //!
-//! While the store is unreachable, the agent changes nothing. After reconnecting, it reads its assignments and stops
-//! the units that it has lost before it starts any. This fences a machine that was considered lost in the meantime.
+//! While the store is unreachable, the agent changes nothing. After reconnecting, it reads its assignments, and stops
+//! the units that are no longer assigned to it. Only then does it start units. This fences a machine that was
+//! considered lost in the meantime.
 
 mod crashes;
 mod stops;
@@ -84,8 +85,8 @@ impl<M: UnitManager> Agent<M> {
         }
     }
 
-    /// Runs the agent once the store's format is verified. While it waits, it also stops this machine's units if the
-    /// machine turns out to have been removed, because a removed machine can never read the format.
+    /// Waits until the store's format is verified, and then runs the agent. A removed machine can never read the
+    /// format. The wait therefore also checks whether this machine was removed, and stops its units if so.
     pub(crate) async fn run_checked(mut self, format: crate::format::FormatGate) {
         let mut interruption = None;
         while let Err(error) = format.check().await {
@@ -243,8 +244,8 @@ impl<M: UnitManager> Agent<M> {
         Ok(convergence)
     }
 
-    /// Returns the units that must not start yet: units that are still stopping, here or on their previous machine, and
-    /// units whose start must wait for such a unit.
+    /// Returns the units that must not start yet. A unit is held back while it is still stopping, here or on its
+    /// previous machine. Any unit whose start must wait for that stopping unit is held back too.
     async fn held_back(
         &mut self,
         starts: &[UnitName],

@@ -42,8 +42,8 @@ pub(crate) struct Cli {
 }
 
 /// The minimum TTL of a machine's lease. The lease is renewed four times per TTL, so a machine can stall for 3.75 s
-/// without losing it. With a shorter TTL, the lease could expire before the scheduler's lease during an outage of the
-/// store, and the scheduler would then move the machine's units.
+/// without losing it. A shorter TTL would be unsafe during an outage of the store: the machine's lease could expire
+/// before the scheduler's lease, and the scheduler would then move the machine's units.
 const SHORTEST_TTL: Duration = Duration::from_secs(5);
 /// The default timeout of a standalone swarm node's requests to the store.
 const STANDALONE_REQUEST_TIMEOUT: Duration = Duration::from_secs(5);

@@ -1,8 +1,8 @@
-//! Tracks the machines that units have left, and on which those units may still be stopping.
+//! Tracks the previous machines of units, because a unit may still be stopping on a machine that it has left.
 //!
-//! A unit's assignment names the unit's previous machine, and the new machine's agent waits until that machine has
-//! released the unit. This module remembers the previous machines, because the schedule no longer shows them if the
-//! unit was briefly unassigned, was destroyed and submitted again, or moved twice.
+//! A unit's assignment names the unit's previous machine. The new machine's agent waits until the previous machine has
+//! released the unit. However, the schedule loses track of the previous machine if the unit is briefly unassigned, is
+//! destroyed and submitted again, or moves twice. This module remembers the previous machine in these cases.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -25,9 +25,9 @@ impl Departures {
         self.by_unit.entry(unit.clone()).or_default().push((machine.to_owned(), Instant::now()));
     }
 
-    /// Amends `moves` so that a newly assigned unit waits if a former machine still reports the unit. If several former
-    /// machines do, the unit waits for the machine that it left first. Also records the departures that these moves
-    /// cause.
+    /// Amends `moves`, and records the departures that they cause. If a former machine still reports a newly assigned
+    /// unit, the unit is made to wait for that machine. If several former machines report it, the unit waits for the
+    /// machine that it left first.
     pub(crate) async fn amend(
         &mut self,
         moves: &mut [Move],

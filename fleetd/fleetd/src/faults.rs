@@ -84,8 +84,8 @@ fn failed_disk(directories: &[PathBuf]) -> Option<Problem> {
     Some(Problem::new("filesystem", cause, "`dmesg` shows them; restart the machine to check the disk"))
 }
 
-/// Runs `work` as long as there is no fault for which `prevents` returns true. Each time such a fault interrupts
-/// `work`, runs `withdraw`, and starts `work` again once the fault has ended.
+/// Runs `work`, except during a fault. `prevents` decides which faults count. When a fault begins, this function
+/// cancels `work` and runs `withdraw`. When the fault ends, it starts `work` again.
 pub(crate) async fn unless<W: Future<Output = ()>, C: Future<Output = ()>>(
     mut faults: watch::Receiver<Faults>,
     prevents: fn(&Faults) -> bool,

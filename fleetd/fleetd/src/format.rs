@@ -31,7 +31,8 @@ impl FormatGate {
         Ok(())
     }
 
-    /// Runs a task once the format is known to be supported, and cancels it if that changes.
+    /// Runs a task once the store's format is known to be supported. Cancels the task if the format becomes
+    /// unsupported.
     pub(crate) async fn guard(self, task: impl Future<Output = ()>) {
         let mut open = self.open.subscribe();
         let _ = open.wait_for(|open| *open).await;

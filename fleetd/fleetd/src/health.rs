@@ -17,7 +17,8 @@ use crate::config::Config;
 use crate::faults::Faults;
 
 const STORE_TIMEOUT: Duration = Duration::from_secs(1);
-/// The free-space threshold in bytes. A disk counts as full when its free space is below both this and 5%.
+/// The free-space threshold in bytes. A disk counts as full when its free space is below this threshold and also below
+/// 5%.
 const FULL_BYTES: u64 = 256 << 20;
 /// Where the engine, the store and fleetd keep their data.
 const DATA_DIRECTORIES: [&str; 3] = ["/var/lib/docker", "/var/lib/kv", "/var/lib/fleet"];
@@ -70,9 +71,9 @@ impl Checks {
         problems
     }
 
-    /// Checks that this machine still has its advertised address. An address that is on no interface is not always a
-    /// problem, because that is normal behind NAT. It counts as lost only if an interface once had it, or if the
-    /// machine now has a neighbouring address, as happens after a new DHCP lease.
+    /// Checks that this machine still has its advertised address. Behind NAT, it is normal that no interface has the
+    /// address. A missing address therefore counts as lost only if an interface once had it, or if the machine now has
+    /// a neighbouring address, as happens after a new DHCP lease.
     fn address(&self, address: &str) -> Option<Problem> {
         let address: IpAddr = address.parse().ok()?;
         let mut local = self.local_address.lock().expect("no holder of this lock panics");

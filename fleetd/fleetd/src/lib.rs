@@ -1,8 +1,8 @@
 //! The daemon that runs units across machines. On each machine it registers the machine, runs its assigned units and
 //! serves the API. While it is the leader, it also schedules for all machines.
 //!
-//! The parts share only the store. Each reads what it needs from [`fleet_registry`] and keeps going when the store does
-//! not answer. An outage of the store stops no unit.
+//! The daemon's parts share only the store. Each part reads what it needs from [`fleet_registry`] and keeps going when
+//! the store does not answer. An outage of the store stops no unit.
 
 // Proving the nested futures of swarm mode `Send` takes more than the default.
 #![recursion_limit = "256"]

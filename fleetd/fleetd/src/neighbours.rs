@@ -35,8 +35,8 @@ impl Neighbours {
         (!addresses.is_empty()).then(|| Self { api: api.clone(), addresses, asked: None })
     }
 
-    /// Returns whether a neighbour reports this machine as removed. Returns false if none knows, or if the last query
-    /// was too recent.
+    /// Returns whether a neighbour reports this machine as removed. If the last query was too recent, returns false
+    /// without asking again.
     pub(crate) async fn say_removed(&mut self) -> bool {
         if self.asked.is_some_and(|asked| asked.elapsed() < QUERY_INTERVAL) {
             return false;

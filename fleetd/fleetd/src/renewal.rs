@@ -51,9 +51,9 @@ pub(crate) async fn keep(api: Api, identity: Identity, renewed: mpsc::Sender<()>
     }
 }
 
-/// Records a machine's certificate in the store, so that it can be revoked even if no member signed it, as is the case
-/// for certificates from rmachine. When a demoted machine first presents a worker's certificate, the certificates that
-/// it had as a manager are revoked.
+/// Records a machine's certificate in the store, so that the certificate can be revoked. This also covers certificates
+/// that were signed by rmachine rather than by a member. When a demoted machine first presents a worker's certificate,
+/// its old manager certificates are revoked.
 pub(crate) async fn note(api: &Api, certificate: &CertificateDer<'_>) -> Result<()> {
     let (Some(CertificateRole::Machine { id: machine_id, role }), Some(issued)) =
         (CertificateRole::of(certificate), Issued::of(certificate))

@@ -14,7 +14,8 @@ use tokio::time::{sleep, timeout};
 
 use crate::api::Api;
 
-/// The prefix of the keys that map a revoked serial number to the certificate's expiry, in seconds since 1970.
+/// The store prefix of the published revocations. Each key maps a revoked certificate's serial number to its expiry, in
+/// seconds since 1970.
 const PUBLISHED: &str = "/_rmachine/cluster/public/revoked/";
 const RETRY_DELAY: Duration = Duration::from_millis(500);
 /// How long a request waits for the first read of the revocation list after the daemon starts.

@@ -98,9 +98,9 @@ async fn campaign(
     }
 }
 
-/// Returns the TTL of the leader's lease to use after the leadership was lost or an election failed. The TTL grows
-/// because an overloaded machine cannot renew a short lease in time, and would never finish a pass. The leader's lease
-/// must still expire before a machine's lease does, so the default `agent_ttl` allows no increase.
+/// Returns a longer TTL for the leader's lease. It is used after a lost leadership or a failed election, because an
+/// overloaded machine cannot renew a short lease in time, and would never finish a pass. The leader's lease must still
+/// expire before a machine's lease does. With the default `agent_ttl`, that limit leaves no room for an increase.
 fn longer_lead_ttl(ttl: Duration, agent_ttl: Duration) -> Duration {
     let limit = Duration::from_secs(agent_ttl.as_secs() / 2).clamp(LEAD_TTL, MAX_LEAD_TTL);
     limit.min(ttl * 2)

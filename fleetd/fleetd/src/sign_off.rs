@@ -16,8 +16,8 @@ use crate::units::Units;
 const LIMIT: Duration = Duration::from_secs(75);
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-/// Stops this machine's units and deregisters it, if this process is a service that is being stopped rather than
-/// restarted. The machine's lease must stay alive until then, so that no other machine starts the units.
+/// If fleetd's service is being stopped rather than restarted, stops this machine's units and deregisters the machine.
+/// The machine's lease must stay alive until the units have stopped, so that no other machine starts them.
 pub(crate) async fn if_stopped_for_good(config: &Config, session: &Session) {
     if own_job(config).await.as_deref() != Some("stop") {
         return;
@@ -56,7 +56,7 @@ pub(crate) async fn stop_units(config: &Config) -> bool {
     false
 }
 
-/// What the service manager is doing to the service that this process belongs to, such as `stop` or `restart`.
+/// Returns the service manager's current job for fleetd's own service, such as `stop` or `restart`.
 pub(crate) async fn own_job(config: &Config) -> Option<String> {
     let service = service_in(&std::fs::read_to_string("/proc/self/cgroup").ok()?)?;
     job_of(config, service).await

@@ -28,8 +28,8 @@ pub(crate) struct View {
 }
 
 impl View {
-    /// Builds a view that may only be queried. Changes must not be applied to it, because a change of a machine would
-    /// drop that machine's run-time metadata.
+    /// Builds a read-only view. Do not apply changes to it: updating a machine's record would drop that machine's
+    /// run-time metadata.
     pub(crate) fn new(snapshot: Snapshot) -> Self {
         let mut view = Self { draining: snapshot.draining, ..Self::default() };
         for (id, record) in snapshot.machines {
@@ -167,8 +167,8 @@ impl View {
         }
     }
 
-    /// Returns the moves that bring the schedule up to date. The view assumes that they are written, so it must be
-    /// rebuilt after a failed write.
+    /// Returns the moves that bring the schedule up to date. The view assumes that the caller writes these moves to the
+    /// store. If a write fails, the view must be rebuilt.
     pub(crate) fn moves(&mut self) -> Vec<Move> {
         let mut touched: BTreeSet<UnitName> = std::mem::take(&mut self.stale);
         for action in reconcile(&mut self.cluster) {

@@ -90,9 +90,9 @@ impl MachineRecord {
     /// Checks that the new record `own` may replace `self`, an existing registration with the same machine id.
     ///
     /// # Errors
-    /// The existing registration belongs to another boot. The error is [`RegistryError::Restarted`] if it has the same
-    /// address and name, since it is then this machine's own record from before a power loss, which remains until its
-    /// lease expires. Otherwise the error is [`RegistryError::Twin`].
+    /// Fails if the existing registration belongs to another boot. If both records have the same address and name, the
+    /// error is [`RegistryError::Restarted`]: this machine lost power, and its old record remains until the old lease
+    /// expires. Otherwise the error is [`RegistryError::Twin`].
     pub fn makes_room_for(&self, own: &Self) -> Result<(), RegistryError> {
         if !self.is_twin_of(own) {
             return Ok(());

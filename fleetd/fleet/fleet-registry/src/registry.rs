@@ -130,7 +130,7 @@ impl Registry {
     /// Creates a unit, or replaces its content.
     ///
     /// # Errors
-    /// Fails if the store does not answer, or others keep changing the same unit.
+    /// Fails if the store does not answer, or if other writers keep changing the same unit.
     pub async fn put_unit(&self, name: &UnitName, unit: &StoredUnit) -> Result<CreateOutcome, RegistryError> {
         let mut outcome = CreateOutcome::Created;
         self.change_unit(name, Expects::Nothing, |old| {
@@ -372,8 +372,8 @@ impl Registry {
         Ok(())
     }
 
-    /// Returns whether a machine still reports a unit. It does so until the unit has stopped and its file is gone, or
-    /// until the machine's lease expires.
+    /// Returns whether a machine still reports a unit. A machine keeps reporting a unit until the unit has stopped and
+    /// its file is gone, or until the machine's lease expires.
     ///
     /// # Errors
     /// The store does not answer.

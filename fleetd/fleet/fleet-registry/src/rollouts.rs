@@ -17,7 +17,7 @@ impl Registry {
         format!("{}update/rollout/{name}", self.keys.all())
     }
 
-    /// A rollout and its revision, which is 0 if there is none.
+    /// Returns a rollout and its revision. If no rollout is stored under this name, the revision is 0.
     ///
     /// # Errors
     /// Fails if the store does not answer.
@@ -28,8 +28,9 @@ impl Registry {
 
     /// Writes a rollout if it is still at `revision`, and returns whether it was written.
     ///
-    /// If `replacement` is given, the same transaction changes that unit's content. If the unit no longer exists,
-    /// nothing is written. If the tuple's `bool` is true, the unit's [`Registry::previous`] content is left unchanged.
+    /// `replacement` holds a unit's name, its new content and a flag. The same transaction replaces that unit's
+    /// content. If the unit no longer exists, nothing is written. If the flag is true, the unit's
+    /// [`Registry::previous`] content is left unchanged.
     ///
     /// # Errors
     /// Fails if the store does not answer.

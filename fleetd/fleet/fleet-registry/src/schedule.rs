@@ -14,7 +14,8 @@ use crate::{Assignment, Key, Registry, RegistryError};
 
 /// Operations in one transaction; etcd allows 128.
 pub(crate) const OPS_PER_TXN: usize = 120;
-/// The bytes of unit content in one transaction, unless a single unit is larger. etcd allows 1.5 MiB.
+/// The maximum size of the unit content in one transaction. Only a single large unit can exceed this limit. etcd allows
+/// 1.5 MiB.
 const BYTES_PER_TXN: usize = 512 << 10;
 
 /// The scheduler's leadership.

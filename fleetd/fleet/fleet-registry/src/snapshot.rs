@@ -56,7 +56,7 @@ impl Registry {
         self.snapshot_of_range(self.keys.machines(), format!("{}machine0", self.keys.all())).await
     }
 
-    /// Reads the machines with their settings, and nothing of units.
+    /// Reads the machines and their settings, but no data about units.
     ///
     /// # Errors
     /// Fails if the store does not answer.

@@ -13,8 +13,8 @@ const GET: usize = 0;
 const SET: usize = 1;
 const LEASE: usize = 2;
 const WATCH: usize = 3;
-/// The number of keys per page. It is large because the store counts all remaining keys in the range for each page,
-/// which makes small pages expensive.
+/// The number of keys per page. It is large because small pages are expensive: for every page, the store counts all
+/// remaining keys in the range.
 const PAGE: i64 = 20_000;
 
 /// Requests to the store: their number, failures and total duration.

@@ -59,7 +59,7 @@ impl Registry {
         Ok(Changes { revision: answer.header.map_or(0, |header| header.revision), changes })
     }
 
-    /// Watches all that a [`Snapshot`](crate::Snapshot) holds, from the revision after `revision`.
+    /// Watches all the data that a [`Snapshot`](crate::Snapshot) holds, from the revision after `revision`.
     ///
     /// # Errors
     /// The store does not answer, or has compacted the revision. Take a new snapshot.

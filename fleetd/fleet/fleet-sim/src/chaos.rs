@@ -1,6 +1,6 @@
 //! Injects random faults into the machines' connections to the store while users keep changing target states. A machine
-//! must never start a unit that it has lost (the fence never decreases). After the faults end, every launched unit must
-//! run on exactly one machine.
+//! must never start a unit that is no longer assigned to it. This is checked with the unit's fence (the revision of its
+//! assignment), which must never decrease. After the faults end, every launched unit must run on exactly one machine.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};

@@ -9,7 +9,7 @@ use fleet_agent::{ManagerError, UnitManager, UnitStatus};
 use fleet_unit::UnitName;
 use tokio::sync::Notify;
 
-/// Tracks the running units of all machines, so that a unit that runs twice is detected immediately.
+/// Tracks the running units of all machines, to detect immediately when a unit runs on two machines at once.
 #[derive(Default)]
 pub(crate) struct Account {
     running: Mutex<BTreeMap<UnitName, usize>>,

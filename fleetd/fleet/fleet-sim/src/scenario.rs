@@ -27,19 +27,22 @@ pub struct Figures {
     pub all_running_s: f64,
     /// The seconds from the first submission until 10, 50, 90 and 99 percent of the units run.
     pub running_s: [f64; 4],
-    /// The reads and writes per unit by machines and schedulers while the fleet fills, not counting the submission.
+    /// The store reads and writes that machines and schedulers make per unit while all units are being started. The
+    /// requests that submit the units are not counted.
     pub requests_per_unit: [f64; 2],
     /// The CPU seconds used to start all units. Index 0 has the store's time, and index 1 has the time of the machines,
     /// the schedulers and the simulation.
     pub cpu_s: [f64; 2],
-    /// The 99th percentile of the time from submitting one more unit until it runs, measured when the fleet is full.
+    /// The 99th percentile of the time from submitting a single unit until it runs. It is measured after all the
+    /// initial units have started.
     pub p99_ms: f64,
     /// The seconds from losing a tenth of the machines until every unit runs again, including lease expiry.
     pub storm_s: f64,
     /// The seconds from losing the leading scheduler until a unit submitted at that moment runs.
     pub leader_loss_s: f64,
-    /// The number of units that were started on one machine while they still ran on another machine, which had been too
-    /// slow to renew its lease. It is zero if the simulation's host has enough capacity.
+    /// The number of units that were started on a new machine while they still ran on their old machine. This happens
+    /// when the old machine is too slow to renew its lease. The number is zero if the simulation's host has enough
+    /// capacity.
     pub overlaps: usize,
 }
 
@@ -147,7 +150,8 @@ async fn submit(registry: &Registry, names: &[UnitName]) -> Result<()> {
     Ok(())
 }
 
-/// Submits all units at once. Returns the seconds until all of them run, and until 10, 50, 90 and 99 percent do.
+/// Submits all units at once. Returns the seconds until all units run, and the seconds until 10, 50, 90 and 99 percent
+/// of the units run.
 async fn fill(registry: &Registry, observer: &mut Observer, total: usize) -> Result<(f64, [f64; 4])> {
     let began = Instant::now();
     let submitting = {

@@ -12,8 +12,8 @@ use crate::{UnitOption, UnitOptions};
 
 const ROLE_KEY: &str = "rmachine.role";
 const OPTION: &str = "MachineMetadata";
-/// The metadata requirement that confines a unit to workers. It uses `==` rather than `key=value`, because several
-/// `key=value` items for one key are alternatives, so a unit could add `rmachine.role=manager` to escape.
+/// The metadata requirement that confines a unit to workers. It uses `==` rather than `=`, because several `key=value`
+/// items for one key are alternatives. With `=`, a unit could escape by adding `rmachine.role=manager`.
 const REQUIREMENT: &str = "rmachine.role==worker";
 
 /// Adds a machine's role to the metadata by which units are placed.

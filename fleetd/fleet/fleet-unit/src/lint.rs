@@ -6,7 +6,7 @@ use unit_file::{Spelling, UnitFile, spelling};
 use crate::placement::SECTION;
 use crate::{Metadata, UnitName};
 
-/// The settings of which a service needs at least one. Otherwise systemd refuses to start the service.
+/// A service must have at least one of these settings, or systemd refuses to start it.
 const STARTS: [&str; 3] = ["ExecStart", "ExecStop", "SuccessAction"];
 
 /// Returns the warnings for a unit file, most with a line number. A file that is rejected entirely has no warnings.
@@ -77,8 +77,8 @@ fn odd_placement(name: &UnitName, key: &str, value: &str) -> Option<String> {
     }
 }
 
-/// Returns whether `word` could match some unit name after its specifiers are expanded for the unit `name`. A word with
-/// a comma never matches. Otherwise, a word with a wildcard or a leading `%i` is assumed to match.
+/// Returns whether `word` could match some unit name. The specifiers in `word` are expanded for the unit `name`. A word
+/// with a comma never matches. Otherwise, a word with a wildcard or a leading `%i` is assumed to match.
 fn can_match(name: &UnitName, word: &str) -> bool {
     // An instance may itself be the name of a unit.
     let is_open = word.contains(['*', '?', '[']) || word.starts_with("%i");

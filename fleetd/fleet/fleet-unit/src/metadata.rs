@@ -211,8 +211,8 @@ mod tests {
         }
     }
 
-    /// Tests that, as in fleet, a requirement without a value does not keep a unit from running. This happens in real
-    /// units when an empty value is substituted into a template.
+    /// Tests that a requirement without a value does not keep a unit from running, as in fleet. Real units get such a
+    /// requirement when an empty value is substituted into a template.
     #[test]
     fn a_key_without_a_value_demands_nothing() {
         for line in ["ip=", "\"ip=\"", "ram>=", "zone!=", "zone=="] {

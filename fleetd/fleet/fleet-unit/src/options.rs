@@ -15,7 +15,7 @@ pub struct UnitOption {
     pub value: String,
 }
 
-/// The options of a unit in their order. Two texts with equal lists are the same unit.
+/// A unit's options, in order. Two unit files count as the same unit if their option lists are equal.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct UnitOptions(pub Vec<UnitOption>);
@@ -33,7 +33,8 @@ impl UnitOptions {
         Ok(Self(file.assignments.into_iter().map(option).collect()))
     }
 
-    /// Converts CRLF line ends in the options, which a client may have read from a file, to Unix line ends.
+    /// Converts CRLF line ends in the options to Unix line ends. The options can contain CRLF if a client read them
+    /// from a file.
     #[must_use]
     pub fn with_unix_line_ends(self) -> Self {
         let clean = |text: String| {
@@ -61,8 +62,8 @@ impl UnitOptions {
         self.0.iter().filter(move |it| it.section == section)
     }
 
-    /// The unit file that is written to a machine: each section once, in the order in which they
-    /// first appear.
+    /// Returns the text of the unit file that is written to a machine. Each section is written once, in order of first
+    /// appearance.
     #[must_use]
     pub fn to_text(&self) -> String {
         let mut sections: Vec<&str> = Vec::new();

@@ -19,7 +19,7 @@ const RECOVERY: Duration = Duration::from_secs(10);
 /// neighbours on every machine, but the record must fit into one transaction.
 const MAX_NEIGHBOURS: usize = 1000;
 
-/// A record of what was running before a unit was changed, against which the result of the change is checked.
+/// A record of what was running before a unit was changed. The result of the change is checked against this record.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 #[non_exhaustive]

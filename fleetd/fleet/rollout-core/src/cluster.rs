@@ -40,7 +40,8 @@ impl Cluster {
         !has_timer && self.copies(name).iter().any(is_active)
     }
 
-    /// Returns whether a unit is launched, or is a dependency that a launched unit on its machine starts.
+    /// Returns whether a unit should run: either it is launched, or a launched unit on the same machine starts it as a
+    /// dependency.
     pub(crate) fn is_meant_to_run(&self, unit: &Unit) -> bool {
         if is_launched(unit) {
             return true;

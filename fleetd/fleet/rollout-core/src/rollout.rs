@@ -29,7 +29,8 @@ pub struct Rollout {
     /// The unfinished check of an earlier rollout, which deployed another version. It records what was running before
     /// that rollout.
     inherited: Option<Check>,
-    /// The units that already had the new content. Other units are updated only if these are healthy.
+    /// The units that already had the new content when the rollout began, and have yet to be checked. They must be
+    /// healthy before any other unit is updated.
     unchecked: Vec<String>,
 }
 
@@ -57,7 +58,8 @@ pub struct Replacement {
 }
 
 impl Rollout {
-    /// Begins a rollout. It continues the `earlier` rollout if that has the same content, and otherwise replaces it.
+    /// Begins a rollout. If the `earlier` rollout deploys the same content, it is continued. Otherwise the new rollout
+    /// replaces it.
     ///
     /// # Errors
     /// Returns a message for the user if the named unit cannot be updated or the content is not valid.
@@ -189,8 +191,8 @@ impl Rollout {
         check
     }
 
-    /// Returns whether the new version has not reached every instance, is still being checked, or has left a previously
-    /// running unit down.
+    /// Returns whether the rollout is unfinished: some instance lacks the new version, a check is still in progress, or
+    /// a previously running unit is down.
     fn is_unfinished(&self, cluster: &Cluster) -> bool {
         let mut pending = self.progress.pending.iter().filter_map(|name| cluster.units.get(name));
         let is_unproven = |check: &Check| {
@@ -209,8 +211,8 @@ impl Rollout {
     }
 }
 
-/// Adapts a check for an update that the user has repeated, so that the failure of an unrelated neighbouring unit does
-/// not stop the update a second time.
+/// Adapts a check when the user repeats an update. With the adapted check, a failure of an unrelated neighbouring unit
+/// does not stop the update again.
 fn repeated(mut check: Check) -> Check {
     check.is_repeated = true;
     check.watched.clear();

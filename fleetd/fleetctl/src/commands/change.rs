@@ -110,8 +110,8 @@ fn refuse_signing(args: &SubmittingUnits) -> Result<(), CliError> {
     Ok(())
 }
 
-/// Returns the states in which `--replace` may replace a unit, or `None` without that flag. They are the command's own
-/// `target` state and the states before it, in the order inactive, loaded, launched.
+/// Returns the states in which `--replace` may replace a unit, or `None` without that flag. States are ordered
+/// inactive, loaded, launched, and the result has all states up to and including `target`.
 fn replaceable(args: &SubmittingUnits, target: TargetState) -> Option<&'static [TargetState]> {
     let states: &[TargetState] = match target {
         TargetState::Inactive => &[TargetState::Inactive],
@@ -333,8 +333,8 @@ pub(crate) async fn destroy(client: &Client, args: &Units) -> Result<u8, CliErro
     Ok(code)
 }
 
-/// Returns those of the named units that exist, or `None` if there is nothing to do. As in fleet, an unknown name is
-/// not an error, since a unit that does not exist needs no stopping or removal.
+/// Looks up the named units. Returns the units that exist, or `None` if there is nothing to do. As in fleet, an unknown
+/// name is not an error, since a unit that does not exist needs no stopping or removal.
 async fn found(client: &Client, args: &[String]) -> Result<Option<Vec<Unit>>, CliError> {
     let mut units = Vec::new();
     for arg in given(args) {
@@ -373,8 +373,8 @@ struct Waiting {
     reported: bool,
 }
 
-/// Waits for all units concurrently, so that a stuck unit does not hide the results of the others. For starting units,
-/// it also waits for the first result.
+/// Waits for all units concurrently, so that a stuck unit does not hide the results of the others. If the units are
+/// being started, also waits until each unit is running, has finished or has failed.
 async fn wait_for_all(
     client: &Client,
     units: &[Unit],

@@ -2,7 +2,7 @@
 //! fleetctl, fleetd, the host OS's own supervisor and a real etcd on two machines, one of which has joined the other.
 //!
 //! Only `docker` and `etcdctl` are fakes, which keep their state in the machine's directory. Each supervisor has a
-//! mount namespace that puts them at their usual paths.
+//! mount namespace that puts the two fakes at their usual paths.
 
 use std::collections::BTreeMap;
 use std::os::unix::fs::{PermissionsExt as _, symlink};
@@ -37,7 +37,8 @@ dir=STORE; mkdir -p $dir; file=$dir/$(echo "$2" | tr / _)
 case $1 in set) printf '%s\n' "$3" > "$file"; echo "$3";; get) cat "$file";; rm) rm "$file";; esac
 "#;
 
-/// Returns the path of a program built beside this test, or `None` if only this package was built.
+/// Returns the path of another program of the workspace. Returns `None` if the program is missing, as it is when only
+/// this package was built.
 fn built(name: &str) -> Option<PathBuf> {
     let program = test_kit::built(name);
     if program.exists() {
@@ -266,7 +267,8 @@ fn remove_cgroup(path: &Path) {
     let _ = std::fs::remove_dir(path);
 }
 
-/// The expectations: unit, machine (`?` for either), the prefix of its states, and text in its journal.
+/// The expected result for each unit: the unit's name, its machine (`?` for either machine), a prefix of its reported
+/// states, and a text that its journal must contain.
 const UNITS: [(&str, &str, &str, &str); 33] = [
     ("web@1.service", "?", "active running", "web-1 runs example/web"),
     ("web@2.service", "?", "active running", "web-2 runs example/web"),

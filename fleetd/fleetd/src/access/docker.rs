@@ -135,7 +135,8 @@ impl Person {
         Ok(())
     }
 
-    /// Checks the spec in the request, and the service that it changes. Returns the id of that service.
+    /// Checks that the request's spec gives no access to a host. If the request changes the existing service `name`,
+    /// checks that service in the same way, and returns its id.
     async fn confine_service(&self, request: &mut Request, name: Option<&str>) -> Result<String, ApiError> {
         let has_spec = request.method == http::Method::POST;
         let mut spec: ServiceSpec =
@@ -168,8 +169,8 @@ impl Person {
     }
 }
 
-/// Fills `cluster` from the swarm's state: lists the overlay networks, and marks as protected the resources of services
-/// that have access to a host.
+/// Fills `cluster` with the swarm's overlay networks and protected resources. A service's resources are protected if
+/// the service has access to a host.
 pub(crate) fn survey(cluster: &mut Surroundings, state: &State) {
     let overlays = state.networks.values().filter(|it| deploy::check_overlay(&it.spec).is_ok());
     cluster.overlays = overlays.map(|network| network.id.clone()).collect();

@@ -160,7 +160,7 @@ async fn prepare(prepared: &Prepared, user: &NewUser) -> Result<Result<(), Strin
     Ok(Ok(()))
 }
 
-/// Adds to `protected` the images of all Kubernetes workloads, except the workloads in namespaces that belong to users
+/// Adds the images of Kubernetes workloads to `protected`. A workload is skipped if its namespace belongs to a user
 /// with the role `deploy`.
 pub(crate) async fn protect_images(api: &Api, protected: &mut Protected) -> Result<()> {
     const WORKLOADS: [&str; 6] = [

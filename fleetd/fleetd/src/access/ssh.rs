@@ -14,11 +14,12 @@ use nix::unistd::Pid;
 use passwd_file::User as Account;
 use replace_file::{Durability, replace_via, unique_temporary};
 
-/// The prefix of the keys that map a machine's id to the account by which rmachine logs in there.
+/// The store prefix of the ssh accounts. Each key maps a machine's id to the account that rmachine uses on that
+/// machine.
 pub(crate) const ACCOUNTS: &str = "/_rmachine/cluster/public/ssh-account/";
 
-/// Updates `authorized_keys` for root, `core` and `account`, where they exist. A failure does not stop the other
-/// accounts' updates.
+/// Updates `authorized_keys` for the accounts root, `core` and `account`, skipping any account that does not exist. If
+/// one update fails, the other accounts are still updated.
 pub(super) fn authorize(users: &Users, roots: &[String], account: Option<&str>) -> Result<()> {
     let passwd = fs::read_to_string("/etc/passwd").context("could not read /etc/passwd")?;
     let is_chosen = |it: &Account| [Some("root"), Some("core"), account].contains(&Some(it.name.as_str()));

@@ -1,7 +1,7 @@
 //! Waits for units to stop without blocking the agent, and records which other units stop with them.
 //!
-//! The agent must keep publishing states during the wait, because a moved unit's next machine starts the unit as soon
-//! as this machine no longer reports a state for it.
+//! The agent must keep publishing states during the wait. If a unit has moved, its new machine starts it as soon as
+//! this machine no longer reports its state.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::LazyLock;
@@ -31,8 +31,8 @@ pub(super) struct Leaving {
 }
 
 impl<M: UnitManager> Agent<M> {
-    /// Begins to stop the units that are to be stopped or unloaded, and returns the remaining tasks that need not wait
-    /// for those stops.
+    /// Begins to stop the unit of each `Stop` or `Unload` task. Returns the remaining tasks that can run without
+    /// waiting for those stops.
     pub(super) async fn begin_stops(
         &mut self,
         mut tasks: Vec<Task>,
@@ -81,9 +81,9 @@ impl<M: UnitManager> Agent<M> {
         tasks
     }
 
-    /// Records in the ledger which dependent units must be started again later. This is needed because the supervisor
-    /// stops dependents together with a unit, but does not start them together with it. Dependents that failed to start
-    /// because they arrived on this machine before the unit are recorded too.
+    /// Records in the ledger which dependent units must be started again later. When the supervisor stops a unit, it
+    /// also stops the unit's dependents, but it does not start them again with the unit. A dependent is also recorded
+    /// if it reached this machine before the unit, and therefore failed to start.
     async fn note_interrupted(
         &mut self,
         tasks: &[Task],
@@ -127,7 +127,8 @@ impl<M: UnitManager> Agent<M> {
         Ok(())
     }
 
-    /// Returns whether a unit whose target state remains `loaded` was started anyway, by a dependency or a socket.
+    /// Returns whether a dependency or a socket has started this unit, although the unit's target state is still
+    /// `loaded`.
     async fn is_pulled_in(
         &mut self,
         name: &UnitName,

@@ -1,5 +1,5 @@
-//! Socket activation, as in fleet: the service manager opens the `ListenStream=` sockets of `fleet.socket`, which
-//! outlive the daemon. The first is descriptor 3, and `LISTEN_FDS` gives their number.
+//! Socket activation, as in fleet. The service manager opens the `ListenStream=` sockets of `fleet.socket`, so the
+//! sockets outlive the daemon. Their descriptors start at 3, and `LISTEN_FDS` says how many there are.
 
 use std::io;
 use std::os::fd::{FromRawFd as _, OwnedFd, RawFd};

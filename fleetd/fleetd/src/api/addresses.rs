@@ -1,5 +1,5 @@
-//! `addresses`, an extension to fleet's API: the cluster's floating addresses. A listing is this manager's own view,
-//! and needs no store.
+//! Serves `addresses`, an extension to fleet's API that manages the cluster's floating addresses. A manager lists the
+//! addresses from its own state, without reading the store.
 
 use std::net::Ipv4Addr;
 

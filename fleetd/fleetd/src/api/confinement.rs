@@ -1,5 +1,5 @@
-//! In a cluster that confines its workers, the units that workers submit run only on workers, and workers cannot change
-//! other units.
+//! Enforces the confinement of workers, if the cluster has enabled it. A unit that a worker submits is confined, which
+//! means that it runs only on workers. A worker may change only confined units.
 
 use fleet_join::{CertificateRole, MemberRole};
 use fleet_unit::UnitName;

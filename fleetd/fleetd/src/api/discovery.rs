@@ -126,8 +126,8 @@ fn listing(id: &str, description: &str, path: &str, shape: &str, parameters: Val
     })
 }
 
-/// Describes a method on one unit. `body` holds `request` or `response` and the schema's name, or is empty if there is
-/// no body.
+/// Describes an API method that acts on one unit. `body` is a pair of a direction (`request` or `response`) and a
+/// schema name. Its strings are empty if the method has no body.
 fn of_unit(id: &str, description: &str, method: &str, body: (&str, &str)) -> Value {
     let mut it = json!({
         "id": id,

@@ -1,5 +1,5 @@
-//! Serves `/health` for load balancers and service managers, and `health` for API clients, which can also query another
-//! machine.
+//! Serves two health routes. The top-level `/health` is for load balancers and service managers. The route `health`
+//! within fleet's API is for API clients, and can also report on another machine.
 
 use fleet_api::health::Health;
 use http::{Request, StatusCode};

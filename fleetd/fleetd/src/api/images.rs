@@ -1,5 +1,5 @@
-//! `images`, an extension to fleet's API. It records which build of an image tag all machines have received, so that
-//! the next deploy of a service with that tag replaces the service's tasks if the build has changed.
+//! Serves `images`, an extension to fleet's API. For each image tag, it records the build that all machines have
+//! received. When a service with that tag is next deployed, its tasks are replaced if the build has changed.
 
 use fleet_join::CertificateRole;
 use fleet_registry::RegistryError;

@@ -1,4 +1,4 @@
-//! Serves the `machines` routes, which list machines and set their metadata at run time, and the `drain` routes.
+//! Serves the `machines` and `drain` routes. The `machines` routes list machines, and set their metadata at run time.
 
 use fleet_api::{Machine, MachinePage, MetadataPatch, PatchValue};
 use fleet_registry::{RegistryError, Snapshot};

@@ -1,4 +1,4 @@
-//! `join`: issues certificates to joining machines, renews those of members, and removes machines. Join tokens are
+//! `join`: issues certificates to joining machines, renews members' certificates, and removes machines. Join tokens are
 //! handled in `tokens`.
 //!
 //! Only a machine with the CA's key signs. Any other machine forwards join requests to a signer, so a joining machine
@@ -267,7 +267,7 @@ impl Api {
         Ok(json(&MemberPage { members }))
     }
 
-    /// Handles `DELETE machines/ID`, which removes a machine, and `PUT machines/ID`, which readmits a removed machine
+    /// Handles `DELETE machines/ID` and `PUT machines/ID`. `DELETE` removes a machine. `PUT` readmits a removed machine
     /// that has a new certificate.
     pub(super) async fn machine(
         &self,

@@ -2,9 +2,9 @@
 //! health).
 //!
 //! Anyone who can open the Unix socket is an administrator. On TCP, the client's certificate determines its rights
-//! ([`CertificateRole`]): full access, read-only access, or, for a machine, reading and managing its own membership. A
-//! client without a certificate can only fetch the CA certificate, and join or log in with a token. A named user's
-//! requests are decided by `access_core::table` instead.
+//! ([`CertificateRole`]). A certificate gives full access, read-only access or a machine's access. A machine has read
+//! access, and may also manage its own membership. A client without a certificate can only fetch the CA certificate,
+//! and join or log in with a token. A named user's requests are decided by `access_core::table` instead.
 
 mod activation;
 mod addresses;
@@ -62,7 +62,7 @@ pub(crate) use listen::{CONNECTIONS, bind, bind_unix, serve_tls, serve_tls_conne
 use reply::{Reply, error};
 
 /// The error text for a removed machine. A machine that cannot reach the store stops its units when it gets this text.
-/// Released versions match it, so it is part of the protocol and must not change.
+/// Earlier releases look for this exact text, so it is part of the protocol and must not change.
 const NO_MEMBER: &str = "is no member of the cluster any more";
 
 /// Returns whether a peer's error response says that this machine was removed from the cluster.
@@ -169,8 +169,8 @@ impl Api {
         self.signer.borrow().clone()
     }
 
-    /// Waits until the store allows this machine to schedule. A worker can become a manager by receiving a new
-    /// certificate.
+    /// Waits until this machine is not a worker, because the store does not let workers schedule. A worker can become a
+    /// manager by receiving a new certificate.
     pub(crate) async fn until_not_a_worker(&self) {
         self.until_signer(|signer| !signer.is_worker()).await;
     }
@@ -181,7 +181,7 @@ impl Api {
         let _ = self.signer.subscribe().wait_for(condition).await;
     }
 
-    /// Notes in the store which certificate this machine holds, so that it can be revoked.
+    /// Notes in the store which certificate this machine holds, so that the certificate can be revoked.
     ///
     /// # Errors
     /// Fails if the store does not answer.
@@ -451,7 +451,8 @@ fn percent_decoded(text: &str) -> String {
     String::from_utf8_lossy(&bytes).into_owned()
 }
 
-/// Parses the page token of a listing. A request may have at most one, and it must come from this server.
+/// Parses the page token of a list request. Fails if the request has several tokens, or a token that this server cannot
+/// decode.
 fn page_token(request: &Request<Incoming>, limit: u16) -> Result<fleet_api::PageToken, ApiError> {
     let tokens = query(request, "nextPageToken");
     match tokens.as_slice() {

@@ -1,4 +1,5 @@
-//! Describes a unit's state on a machine in a sentence: whether it runs, and if not, since when and why.
+//! Builds a sentence that describes a unit's state on a machine. If the unit is not running, the sentence says since
+//! when and why.
 
 use std::time::Duration;
 
@@ -73,7 +74,8 @@ impl Seen<'_> {
         format!("{colon}{reason}; see `fleetctl journal {}`", name.strip_suffix(".service").unwrap_or(name))
     }
 
-    /// Returns the end of a sentence that says what a starting unit is still waiting for, or an empty string.
+    /// Describes what a starting unit is still waiting for, as a clause to append to a sentence. Returns an empty
+    /// string if there is nothing to add.
     fn awaited(&self) -> &'static str {
         let is_notify = || {
             let kind = self.options.values("Service", "Type").next_back();

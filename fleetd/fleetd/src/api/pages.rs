@@ -33,7 +33,8 @@ struct Listing<T> {
 }
 
 impl<T: Send + Sync + 'static> Latest<T> {
-    /// Returns the cached items for a later page with this filter. They are at least as new as the earlier pages.
+    /// Returns the cached listing, provided that `token` is past the first page and the filter matches. The listing is
+    /// at least as new as the pages that the client already has.
     pub(super) fn resume(&self, token: PageToken, filter: &str) -> Option<Arc<[T]>> {
         let latest = lock(&self.listing);
         latest.as_ref().filter(|it| token.page > 1 && it.filter == filter).map(|it| Arc::clone(&it.items))

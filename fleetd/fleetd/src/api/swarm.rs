@@ -1,5 +1,5 @@
-//! The parts of fleet's API that involve swarm mode: calls between nodes, the role and lifetime of certificates, and
-//! units that workers submit.
+//! Implements the parts of fleet's API that involve swarm mode. They handle calls between nodes, choose each
+//! certificate's role and lifetime, and deal with units that workers submit.
 
 use std::sync::Arc;
 
@@ -51,7 +51,8 @@ impl Api {
         Ok(reply::json(&report))
     }
 
-    /// `GET tasks/MACHINE`: the names of the swarm tasks that a drain of the machine has yet to stop.
+    /// Serves `GET tasks/MACHINE`. Returns the names of the swarm tasks that must still stop before the machine is
+    /// drained.
     pub(super) async fn tasks_on(&self, machine: &str) -> Result<Reply, ApiError> {
         let node = match self.node() {
             Some(node) if !self.signer().is_worker() => node,
@@ -70,8 +71,8 @@ impl Api {
         inside.starts_with(PEER_PATH).then_some(Ok(()))
     }
 
-    /// Returns whether this machine is a worker that must send this unit change through a manager. This is not the case
-    /// in older clusters, whose stores let workers write units directly.
+    /// Returns whether a request must go through a manager, because it changes a unit and this machine is a worker.
+    /// Returns false in older clusters, whose stores let workers write units directly.
     pub(super) async fn must_submit_by_manager(&self, method: &Method, inside: &str) -> bool {
         changes_unit(method, inside) && self.signer().is_worker() && self.registry.units_are_closed().await
     }

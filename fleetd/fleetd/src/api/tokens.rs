@@ -31,7 +31,8 @@ impl Api {
         Err(api_error(StatusCode::FORBIDDEN, &why.to_string()))
     }
 
-    /// Returns the current tokens. Missing tokens are created, and the token of the role in `new` is rotated.
+    /// Returns the current join tokens, and creates any that are missing. If `new` holds a role and an expiry, that
+    /// role's token is rotated first.
     pub(super) async fn show_tokens(
         &self,
         new: Option<(MemberRole, Option<OffsetDateTime>)>,

@@ -32,7 +32,8 @@ const LONGEST_LIST: usize = 1 << 20;
 /// response before they lose their connection.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Returns whether a certificate that belongs to neither a named user nor an administrator may send this request.
+/// Returns whether an unprivileged client may send this request. A client is unprivileged if it is neither a named user
+/// nor an administrator.
 fn is_open_to(role: &CertificateRole, method: &Method, path: &str) -> bool {
     let is_machine = matches!(role, CertificateRole::Machine { .. });
     (method == Method::GET && path.starts_with("removed/"))
@@ -140,8 +141,8 @@ impl Api {
         Ok(json(&BTreeSet::from_iter(calls.join_all().await.into_iter().flatten())))
     }
 
-    /// Confirms that this machine knows of a removal. It reads the store directly, since its watch may be stuck on a
-    /// lost member.
+    /// Confirms that this machine knows of a user's removal. The user list is read directly from the store, because
+    /// this machine's watch may be stuck on a lost store member.
     async fn confirm_removal(&self, id: &str) -> Result<Reply, ApiError> {
         self.read_users().await.map_err(unavailable)?;
         self.write_users().await.map_err(unavailable)?;
@@ -189,8 +190,8 @@ impl Api {
         grant(&authority, id, user.map_err(refused)?, &key).map_err(unavailable)
     }
 
-    /// Stores a worker's audit entries. Each entry is attributed to the calling worker, whichever machine it names.
-    /// Timestamps are capped, so that a worker cannot keep an entry in the log by dating it far in the future.
+    /// Stores a worker's audit entries. Each entry is attributed to the calling worker, even if the entry names another
+    /// machine. Timestamps are capped, so that a worker cannot keep an entry in the log by dating it far in the future.
     async fn take_entries(&self, client: &Role, mut entries: Vec<Entry>) -> Result<Reply, ApiError> {
         let (Role::Known(CertificateRole::Machine { id, .. }), ..=BATCH) = (client, entries.len()) else {
             return Err(refused(format!("only machines report entries, up to {BATCH} at once")));

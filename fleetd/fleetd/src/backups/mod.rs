@@ -47,7 +47,7 @@ struct State {
     bucket: Option<Schedule>,
     /// An upload was requested, and has not succeeded yet.
     owes_upload: bool,
-    /// The name of the last upload, if the older uploads that it replaces have not been deleted yet.
+    /// The name of the last upload. It is set only until the older uploads have been pruned.
     unpruned: Option<String>,
     /// How many backups were requested. `served` counts how many of those requests have been handled.
     requested: u64,

@@ -1,8 +1,8 @@
 //! The certificate that the API presents to clients that connect to a floating address.
 //!
-//! A machine's own certificate omits the floating address, because peers treat every name in that certificate as
-//! identifying that one machine. The manager that holds the address has the CA's key, so it signs a second certificate
-//! for the address. That certificate's key stays in memory.
+//! A machine's own certificate omits the floating address, because peers assume that every name in a machine's
+//! certificate belongs to that machine alone. The manager that holds the address has the CA's key, so it signs a second
+//! certificate for the address. That certificate's key stays in memory.
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;

@@ -1,8 +1,8 @@
 //! Adds and removes a floating address in the kernel.
 //!
-//! The address goes on the loopback interface with the scope `host`. Linux then answers ARP for it on every card, but
-//! never chooses it as a source. Network managers and programs that look for the machine's address ignore it. It
-//! expires if this daemon dies.
+//! The address goes on the loopback interface with the scope `host`. Linux then answers ARP for it on every interface,
+//! but never chooses it as a source address. It is ignored by network managers, and by programs that look for the
+//! machine's address. The address expires if this daemon dies.
 
 use std::net::Ipv4Addr;
 

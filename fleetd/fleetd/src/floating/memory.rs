@@ -1,5 +1,5 @@
-//! Caches the list of floating addresses in a file under `/run`, so that a daemon that restarts without a quorum can
-//! still serve them.
+//! Caches the list of floating addresses in a file under `/run`. If the daemon restarts while the store has no quorum,
+//! it can then still serve the addresses.
 
 use std::collections::BTreeSet;
 use std::io::ErrorKind;

@@ -65,9 +65,9 @@ impl Floating {
         self.listed.borrow().contains(&address)
     }
 
-    /// Stops the candidates, and waits until they have handed their addresses to other managers, for at most
-    /// `HANDOVER_TIMEOUT`. An address that no other manager can take stays on this machine. This needs neither the disk
-    /// nor the store.
+    /// Stops the candidate tasks, and waits up to `HANDOVER_TIMEOUT` for them to hand their addresses to other
+    /// managers. If no other manager can take an address, the address stays on this machine. The handover needs neither
+    /// the disk nor the store.
     pub(crate) async fn hand_over(&self) {
         self.is_leaving.send_replace(true);
         let mut reports = self.reports.subscribe();

@@ -16,14 +16,14 @@ use swarm_node::{Key, voters};
 use super::{Node, Result, core_role, member_role};
 
 pub(super) const RETRY_DELAY: Duration = Duration::from_millis(500);
-/// The poll interval for unwatched changes, such as a new leader or a machine that rmachine removed.
+/// The poll interval for changes that no watch reports, such as a change of leader or rmachine's removal of a machine.
 const IDLE_INTERVAL: Duration = Duration::from_secs(5);
 /// The window in which changes are collected, so that they cause only one pass.
 const DEBOUNCE: Duration = Duration::from_millis(200);
 
 impl Node {
-    /// Creates the swarm's record if this is its first manager, and lists this manager. After one success, further
-    /// calls do nothing.
+    /// Adds this node to the list of managers. The swarm's first manager also creates the swarm's record. After one
+    /// success, further calls do nothing.
     pub(super) async fn prepare(&self) -> Result<()> {
         self.membership.api.format.check().await?;
         if !self.prepared.initialized() {
@@ -88,9 +88,9 @@ impl Node {
 
     /// Performs the manager's duties once, and returns the delay until the next pass.
     ///
-    /// `revisions` holds the store's revision at the start of each of the leader's last two complete passes. If both
-    /// equal the current revision, nothing has changed and this pass is skipped. Two passes are required because the
-    /// first may have worked from an outdated copy of the state.
+    /// `revisions` holds the store revisions at which the leader's last two complete passes began. If both equal the
+    /// current revision, nothing has changed and this pass is skipped. Two passes are required because the first may
+    /// have worked from an outdated copy of the state.
     async fn duties(&self, revisions: &mut [i64; 2]) -> Result<Duration> {
         self.prepare().await?;
         if self.membership.api.registry.leader().await?.as_deref() != Some(self.machine()) {
@@ -171,8 +171,8 @@ impl Node {
         Ok(())
     }
 
-    /// Resets the role of a hosted machine that an administrator removes or readmits, so that the machine's next
-    /// certificate determines its role.
+    /// Resets a hosted machine's role when an administrator removes or readmits the machine. The machine's next
+    /// certificate then determines its role.
     pub(crate) async fn reset_role(&self, machine: &str) -> Result<()> {
         let cluster = &self.membership.cluster;
         if swarm_node::is_standalone(machine) {

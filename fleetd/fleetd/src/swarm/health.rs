@@ -132,8 +132,8 @@ impl Node {
         }
     }
 
-    /// Returns whether the agent has been unregistered for too long. The time is counted from when the store first
-    /// answers without listing the agent, which may be long after fleetd started.
+    /// Returns whether the agent has been unregistered for too long. The timer starts when the store first shows the
+    /// agent as unregistered, which may be long after fleetd started.
     fn is_overdue(&self, is_unregistered: bool) -> bool {
         let mut since = self.unregistered_since.lock().unwrap_or_else(PoisonError::into_inner);
         *since = is_unregistered.then(|| since.unwrap_or_else(Instant::now));
@@ -167,8 +167,8 @@ impl Node {
     }
 }
 
-/// Returns the errors that this node's own store member reports. It queries the first endpoint, which is that member,
-/// directly, because the client would switch to another member if this member is lagging.
+/// Returns the errors that this node's own store member reports. That member is the client's first endpoint. The query
+/// is pinned to it, because the client would otherwise switch away from a lagging member.
 async fn store_errors(client: &Client) -> Option<Vec<String>> {
     let errors_of = async |client: Client| Some(timeout(TIMEOUT, client.status()).await.ok()?.ok()?.errors);
     let errors = errors_of(client.clone()).await.filter(|errors| !errors.is_empty())?;

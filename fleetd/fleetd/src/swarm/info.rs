@@ -12,7 +12,7 @@ use super::error::classify;
 use super::{Node, Result};
 
 const TIMEOUT: Duration = Duration::from_secs(2);
-/// The timeout of a read while the store has a leader. It is shorter than the four seconds that rmachine waits.
+/// The timeout of a read while the store has a leader. It is shorter than rmachine's own timeout of four seconds.
 const SLOW_TIMEOUT: Duration = Duration::from_secs(3);
 const TWO_MANAGERS: &str = "WARNING: Running Swarm in a two-manager configuration. Both must run for the swarm to be \
                             managed: add a third manager, or demote one.";

@@ -56,8 +56,8 @@ impl Membership {
         self.data_key.get().context("this manager is still being prepared")
     }
 
-    /// Returns each manager's status. The leader is the scheduler's leader, and a manager is reachable while its
-    /// machine's lease is alive.
+    /// Returns each manager's status. The manager that runs the scheduler is reported as the leader. A manager counts
+    /// as reachable while its machine's lease is alive.
     pub(super) async fn manager_statuses(&self) -> Result<BTreeMap<String, ManagerStatus>> {
         let leader = self.api.registry.leader().await?;
         let mut statuses = BTreeMap::new();

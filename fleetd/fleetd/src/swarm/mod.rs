@@ -97,8 +97,8 @@ pub(crate) struct Node {
     removed: AtomicBool,
     /// A hosted node could not listen on port 2377.
     lacks_default_port: AtomicBool,
-    /// The time at which the store first answered without listing this node's agent as registered. It is `None` while
-    /// the agent is registered or the store does not answer.
+    /// The time at which the store first showed this node's agent as unregistered. It is `None` while the agent is
+    /// registered or the store does not answer.
     unregistered_since: Mutex<Option<Instant>>,
 }
 

@@ -1,8 +1,8 @@
 //! Collects the images that run with access to a host. Users with the role `deploy` may not replace these images.
 //!
 //! An image loaded on a worker stays there. An image loaded on a manager can reach every machine, through the cluster's
-//! endpoint or Kubernetes, so a manager queries all machines. If any of the queried sources does not answer, the load
-//! is refused.
+//! endpoint or Kubernetes. Before a manager loads an image, it therefore asks all machines for their protected images.
+//! If any query goes unanswered, the load is refused.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -103,8 +103,8 @@ impl Node {
     }
 }
 
-/// Queries another machine's protected images. Fails if that machine runs an earlier release, which lacks this call and
-/// whose engine protects no images.
+/// Queries another machine's protected images. Fails if that machine runs an earlier release. Earlier releases lack
+/// this call, and their engines protect no images.
 async fn query(membership: Arc<Membership>, url: String) -> Result<Protected> {
     let address = url.trim_start_matches("https://");
     let answer = membership.exchange(PeerRequest::get(address, "/swarm-node/machine-images")).await;
@@ -116,7 +116,8 @@ async fn query(membership: Arc<Membership>, url: String) -> Result<Protected> {
     Ok(serde_json::from_slice(&body)?)
 }
 
-/// Returns the images of the units in every directory below `root` from which our supervisor or systemd loads units.
+/// Returns the images that the unit files below `root` use. Searches all unit directories of our supervisor and of
+/// systemd.
 fn images_of_units(root: &Path) -> Protected {
     let mut protected = Protected::default();
     let mut directories = units_core::Options::system().unit_dirs;

@@ -29,7 +29,8 @@ impl Node {
         Ok(Swarm { join_tokens: Some(self.join_tokens(&record, &[]).await?), ..record.swarm })
     }
 
-    /// Returns the join tokens, after rotating the tokens of the roles in `rotate` and any token of a former root.
+    /// Returns the join tokens. A token is rotated first if its role is in `rotate`, or if it belongs to a former root
+    /// CA.
     pub(super) async fn join_tokens(&self, record: &Record, rotate: &[MemberRole]) -> Result<JoinTokens> {
         let api = &self.membership.api;
         let authority = record.authorities(&*self.authority()?)?.swap_remove(0);

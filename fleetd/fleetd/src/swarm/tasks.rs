@@ -33,8 +33,8 @@ impl Node {
         }
     }
 
-    /// Returns whether this node has no engine for its tasks. An engine that is in a swarm of its own runs only that
-    /// swarm's tasks.
+    /// Returns whether this node has no engine for its tasks. That is the case if the host's engine belongs to a
+    /// separate swarm, because the engine then runs only that swarm's tasks.
     pub(super) fn lacks_engine(&self) -> bool {
         let setup = &self.membership.setup;
         !setup.standalone && setup.directory.join("node.sock").exists()

@@ -1,5 +1,5 @@
-//! Tests failures with machines in network namespaces. A machine is disconnected, frozen or lost, and the store is down
-//! for longer than all leases last.
+//! Tests failures, with each machine in its own network namespace. The tests disconnect, freeze or lose a machine, and
+//! keep the store down for longer than any lease's TTL.
 
 use std::time::{Duration, Instant};
 

@@ -1,5 +1,5 @@
-//! Tests that machines resynchronize with a store that was restored from a backup, and that `/health` explains why a
-//! machine fails to.
+//! Tests that machines resynchronise after the store is restored from a backup. If a machine cannot resynchronise,
+//! `/health` must explain why.
 
 use std::process::Command;
 use std::time::Duration;

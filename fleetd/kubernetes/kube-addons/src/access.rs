@@ -12,8 +12,8 @@ use serde_json::{Value, json};
 const GROUP: &str = "rbac.authorization.k8s.io";
 /// The user name with which the API server authenticates to kubelets.
 const KUBELET_CLIENT: &str = "kube-apiserver-kubelet-client";
-/// The name of the RBAC role that lets kubed enforce network policies. It is separate from kubed's main role, because a
-/// manager of an older release resets that role and would drop these rights.
+/// The name of the RBAC role that lets kubed enforce network policies. These rights are not in kubed's main role,
+/// because a manager of an older release would drop them when it resets the main role.
 const POLICY_ROLE: &str = "rmachine:network-policy";
 const RETRY: Duration = Duration::from_secs(1);
 

@@ -3,8 +3,8 @@
 //! All Services share those addresses, so only one Service can have a given port. Other Services that request the port
 //! stay pending, and an event says why. A node where another program uses the port is left out, also with an event.
 //!
-//! A floating address of the cluster is listed first, provided that the Service is reachable on every ready manager
-//! that may hold the address.
+//! The cluster's floating addresses are listed first. A floating address can move between managers, so it is listed
+//! only if the Service is reachable on every ready manager that may hold it.
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;

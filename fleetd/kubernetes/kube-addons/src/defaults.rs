@@ -1,7 +1,8 @@
 //! Creates the default objects of a new cluster. This happens only once, so the user is free to change or delete them.
 //!
-//! The ConfigMap `kube-system/rmachine-addons` records what was created. Removing a key creates its object again, and
-//! `load-balancer: "off"` leaves Services of that type to another implementation.
+//! The ConfigMap `kube-system/rmachine-addons` records what was created. If the user removes a key from it, the
+//! corresponding object is created again. The entry `load-balancer: "off"` leaves LoadBalancer Services to another
+//! implementation.
 
 use std::net::Ipv4Addr;
 
@@ -93,8 +94,8 @@ fn storage_class() -> Value {
 }
 
 /// Returns the writes that register the metrics API. Each API server calls its local kubed, so the API depends on no
-/// other machine and no Service. The APIService has no `caBundle`. None is needed for a call on loopback, and with one
-/// the API server would reject metrics-server's manifest if a user applied it.
+/// other machine and no Service. The APIService has no `caBundle`, because the call stays on loopback. A `caBundle`
+/// would also make the API server reject metrics-server's manifest, which users may apply.
 fn metrics_api() -> Vec<Write> {
     let service = json!({
         "metadata": {"name": METRICS_SERVICE},

@@ -13,8 +13,8 @@ pub(crate) const SERVICE: &str = "kube-system/kube-dns";
 pub(crate) const PORTS: [(&str, &str); 2] = [("dns", "UDP"), ("dns-tcp", "TCP")];
 const SLICE: &str = "kube-dns-nodes";
 
-/// Plans the endpoints of `kube-dns`. Nodes that are not ready are listed too. Their pods have no other name server,
-/// and listing them harms no other pod, because each node receives queries only from its own pods.
+/// Plans the endpoints of `kube-dns`. A node is listed even if it is not ready, because its pods have no other name
+/// server. This does not harm pods elsewhere, because each node receives queries only from its own pods.
 pub(crate) fn plan(
     nodes: &Snapshot<Node>,
     services: &Snapshot<Service>,

@@ -39,8 +39,7 @@ pub struct Files {
     pub front_proxy_ca: PathBuf,
 }
 
-/// Runs the tasks of every node until the future is dropped. `kubelet` is a client with the identity of the node
-/// `name`.
+/// Runs the per-node tasks until the future is dropped. `kubelet` is a client that authenticates as the node `name`.
 pub fn run_node(client: Client, kubelet: Client, name: String) -> BoxFuture<'static, ()> {
     Box::pin(async move {
         let (cache, watching) = client.cache(PersistentVolume::PATH);

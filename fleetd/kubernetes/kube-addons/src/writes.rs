@@ -9,7 +9,7 @@ use kube_client::{Client, Error};
 use serde_json::{Value, json};
 
 const RETRY: Duration = Duration::from_secs(2);
-/// The interval at which an event that still applies is sent again. The API server keeps events for an hour.
+/// How often an event is sent again while its cause persists. The API server keeps events for an hour.
 const REPEAT: Duration = Duration::from_secs(600);
 
 /// One request, with its path.

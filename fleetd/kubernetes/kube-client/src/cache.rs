@@ -1,8 +1,9 @@
 //! Caches that list a collection and then watch it.
 //!
-//! Receivers wake only when a field of our types changes, so a node's heartbeat costs them nothing. While the server is
-//! unreachable, a cache keeps what it has. Each watch asks the server to end it after [`WATCH`]: that bounds the time to
-//! notice a dead connection, and the next watch continues on the same connection from the last bookmark.
+//! Receivers wake only when a decoded field changes. Heartbeat times are not decoded, so a node's heartbeat wakes no
+//! receiver. While the server is unreachable, a cache keeps its contents. The server is asked to end each watch after
+//! [`WATCH`], which limits how long a dead connection goes unnoticed. The next watch continues on the same connection
+//! from the last bookmark.
 
 use std::collections::BTreeMap;
 use std::io;

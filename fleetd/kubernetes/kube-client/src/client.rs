@@ -43,8 +43,8 @@ impl Client {
         Self { remote: Arc::new(remote), host: host.into(), timeout: TIMEOUT }
     }
 
-    /// Creates a client from PEM files. Each new connection reads them again, so a renewed certificate needs no
-    /// restart.
+    /// Creates a client from PEM files. Each new connection reads the files again, so a renewed certificate takes
+    /// effect without a restart.
     ///
     /// # Errors
     /// Fails if one of the files is unusable at the time of this call.

@@ -1,7 +1,8 @@
-//! Kubernetes' objects, with only the fields that we read, under Kubernetes' names.
+//! Kubernetes' objects, reduced to the fields that we read. The fields keep Kubernetes' names.
 //!
-//! A missing field has its default, and enumerations are strings, so that later releases decode too. There is no
-//! `resourceVersion` and no time of a heartbeat: two values are equal unless something that we read has changed.
+//! A missing field gets its default, and enumerations are strings, so that objects from later releases can be decoded
+//! too. `resourceVersion` and heartbeat times are left out, so two values are equal unless a field that we read has
+//! changed.
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
@@ -173,7 +174,8 @@ structs! {
     EndpointHints { for_zones: Vec<Reference>, for_nodes: Vec<Reference> }
     /// An endpoint's conditions. Read them through the methods of [`Endpoint`], which apply the defaults.
     EndpointConditions { ready: Option<bool>, serving: Option<bool>, terminating: bool }
-    /// A port of an EndpointSlice. The API does not check the range of `port`, which is 0 if it is missing.
+    /// A port of an EndpointSlice. `port` may be out of range, because the API does not check it. A missing `port` is
+    /// 0.
     EndpointPort { name: String, protocol: String, port: i32 }
 
     Pod { metadata: Metadata, spec: PodSpec, status: PodStatus }

@@ -1,7 +1,7 @@
 //! The annotations through which each kubed reports on its node's network. A worker can annotate only its own Node.
 
-/// The annotation whose value is [`ENFORCED`], or else the reason why policies could not be applied. It is absent on
-/// nodes that run an older release or use CNI plugins.
+/// The annotation that reports whether a node enforces network policies. Its value is either [`ENFORCED`] or the reason
+/// why the policies could not be applied. It is absent on nodes that run an older release or use CNI plugins.
 pub const POLICY: &str = "rmachine.io/network-policy";
 /// The value of [`POLICY`] while the node enforces its network policies.
 pub const ENFORCED: &str = "enforced";
@@ -9,8 +9,8 @@ pub const ENFORCED: &str = "enforced";
 pub const PUBLIC_KEY: &str = "rmachine.io/wireguard-key";
 /// The annotation that says why routes, tunnels or Services could not be set up.
 pub const NETWORK_ERROR: &str = "rmachine.io/network-error";
-/// The annotation that lists, separated by commas, the LoadBalancer [ports](port_id) on which another program of the
-/// node already listens.
+/// The annotation that lists a node's blocked LoadBalancer [ports](port_id), separated by commas. A port is blocked if
+/// another program on the node already listens on it.
 pub const BLOCKED_PORTS: &str = "rmachine.io/blocked-ports";
 /// The cluster's floating addresses, separated by commas. Managers set this annotation on the managers' Nodes.
 pub const FLOATING_ADDRESSES: &str = "rmachine.io/floating-addresses";

@@ -36,10 +36,11 @@ impl Node {
         })
     }
 
-    /// Checks that the machine `id`, whose certificate has the names `certified`, may be this node.
+    /// Checks that the machine `id` may use this node's name and address. `certified` holds the names in the machine's
+    /// certificate.
     ///
     /// # Errors
-    /// Fails if the name or the address is not the machine's, or if the address belongs to Kubernetes.
+    /// Fails if the name or the address is not the machine's, or if the address is in Kubernetes' pod or Service range.
     pub fn check(&self, id: &str, certified: &[String], settings: &Settings) -> Result<(), String> {
         let Self { name, address } = self;
         let (names, addresses) = allowed(id, certified);
@@ -62,7 +63,8 @@ impl Node {
     }
 }
 
-/// The names in the certificate of the API server on a manager whose cluster certificate has the names `certified`.
+/// Returns the names for the certificate of a manager's API server. `certified` holds the names in that manager's
+/// cluster certificate.
 #[must_use]
 pub fn api_server_names(certified: &[String], settings: &Settings) -> Vec<String> {
     let own = certified.iter().map(|name| name.to_lowercase());

@@ -1,7 +1,7 @@
 //! Decides when a node's programs switch to a new version, and when they must discard their caches.
 //!
 //! API servers restart first, one at a time. All other programs follow once every API server has been ready at the new
-//! version, so none is ever newer than an API server that it may reach.
+//! version. No program is therefore ever newer than an API server that it may reach.
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
@@ -10,15 +10,15 @@ use serde::{Deserialize, Serialize};
 
 use crate::Version;
 
-/// The increase in kv's revision, between two observations, that indicates a restore. Ordinary writes cannot cause such
-/// an increase, whereas a restore bumps the revision by twice this amount.
+/// The threshold for detecting a restore. If kv's revision grows by this much between two observations, kv was
+/// restored. Ordinary writes cannot cause such an increase, whereas a restore bumps the revision by twice this amount.
 const JUMP: i64 = 500_000_000;
 
 /// Checks that kubelets, controllers and schedulers may run `desired`. `api_servers` has the version with which each
 /// manager's API server was last ready.
 ///
 /// # Errors
-/// The programs must wait. The message says for what.
+/// Fails if the programs must wait. The message says what they are waiting for.
 pub fn check_api_servers(desired: Version, api_servers: &BTreeMap<Ipv4Addr, Version>) -> Result<(), String> {
     match api_servers.iter().find(|(_, version)| **version != desired) {
         Some((address, version)) => {

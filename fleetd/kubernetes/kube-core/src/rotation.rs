@@ -61,7 +61,8 @@ impl Cluster {
         self.first_ca.is_some()
     }
 
-    /// Returns the cluster's state after `stage` of a rotation from the keys `present` to the keys `next`.
+    /// Returns the cluster's state after one `stage` of a key rotation. `present` holds the old keys, and `next` holds
+    /// the new keys.
     ///
     /// # Errors
     /// Fails if an earlier stage is missing.

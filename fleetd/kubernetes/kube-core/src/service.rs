@@ -12,8 +12,8 @@ use crate::{Secrets, Settings};
 
 /// The engine's socket for the CRI, and for cAdvisor's calls.
 pub const CRI_SOCKET: &str = "/run/docker/cri.sock";
-/// The path of the manager's own cluster certificate, with which the API server connects to kv. kv denies access to
-/// `/registry/` to the certificates of workers and readers.
+/// The path of the manager's own cluster certificate, with which the API server connects to kv. A worker's or reader's
+/// certificate would not work, because it has no access to `/registry/`.
 const KV_IDENTITY: &str = "/var/lib/fleet/tls/identity.pem";
 
 /// The flags of a program on `node`.
@@ -23,7 +23,7 @@ pub fn flags(program: Program, settings: &Settings, node: &Node) -> Vec<String> 
     flags_with_lease(program, settings, node, [45, 35, 5])
 }
 
-/// Returns a program's flags for an emulated CPU, which set longer leader election timeouts. A leader that misses its
+/// Returns the flags that lengthen a program's leader election timeouts on an emulated CPU. A leader that misses its
 /// renewal deadline exits, and restarting it takes minutes under emulation.
 #[must_use]
 pub fn emulated_flags(program: Program, settings: &Settings, node: &Node) -> Vec<String> {

@@ -33,8 +33,8 @@ pub struct Settings {
     pub service_range: Range,
     /// The implementation of the pod network.
     pub network: Network,
-    /// Whether to tunnel pods' packets even between nodes of one subnet. This is needed in clouds, which drop packets
-    /// with addresses that they did not assign.
+    /// Whether to tunnel pods' packets even between nodes of one subnet. Clouds need this, because a cloud's network
+    /// drops packets whose addresses the provider did not assign.
     #[serde(default)]
     pub always_tunnel: bool,
     /// Whether the pod network is encrypted. See [`Self::set_encrypted`].
@@ -88,8 +88,8 @@ impl Settings {
         self.encrypted
     }
 
-    /// Turns encryption of the pod network on or off. Turning it on also raises the format version, so that a release
-    /// that does not support encryption rejects the settings.
+    /// Turns encryption of the pod network on or off. Turning it on also raises the format version, so that releases
+    /// without encryption support reject the settings.
     pub fn set_encrypted(&mut self, encrypted: bool) {
         self.encrypted = encrypted;
         self.format = if encrypted { FORMAT } else { PLAIN_FORMAT };
@@ -110,7 +110,7 @@ impl Settings {
     /// Checks that a cluster can run with these settings.
     ///
     /// # Errors
-    /// A setting is invalid. The message names the first one.
+    /// Fails if a setting is invalid. The message names the first invalid setting.
     pub fn check(&self) -> Result<(), String> {
         let pods = self.pod_range;
         let services = self.service_range;

@@ -48,8 +48,8 @@ pub struct Running {
     pub managers: Vec<Ipv4Addr>,
 }
 
-/// Identifies the history of kv from which the running programs have filled their caches. The record is discarded at
-/// the next boot, when the programs and their caches are gone too.
+/// A record for detecting whether kv was restored after the running programs filled their caches. The record is
+/// discarded at the next boot, when the programs and their caches are gone too.
 ///
 /// The revision alone does not always reveal a restore. If a recent backup is restored without a revision bump, the
 /// revision may catch up before a node reads it. Each manager therefore also checks the creation time of its kv data
@@ -128,7 +128,8 @@ pub struct Observation {
 }
 
 impl Observation {
-    /// Returns the programs of `version` that the node's role needs and that are not on its disk.
+    /// Returns the programs of `version` that are missing from the node's disk. Only programs that the node's role
+    /// needs are considered.
     pub(crate) fn missing(&self, version: Version) -> Vec<Program> {
         let needed = Program::ALL.into_iter().filter(|it| self.is_manager || *it == Program::Kubelet);
         needed.filter(|program| !self.programs.contains(&(version, *program))).collect()

@@ -18,7 +18,7 @@ impl Version {
     /// The version that this release is tested with.
     pub const DEFAULT: Self = Self { minor: 34, patch: 3 };
 
-    /// Accepts the default's minor version and its two neighbours.
+    /// Accepts three minor versions of Kubernetes: the default, the version before it and the version after it.
     ///
     /// # Errors
     /// The minor version is not one of those three.

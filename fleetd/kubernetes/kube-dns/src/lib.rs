@@ -27,7 +27,8 @@ use crate::zone::Zone;
 /// The port on each node's address, for UDP and TCP.
 pub const PORT: u16 = 10053;
 
-/// How long the first queries are left waiting in the socket while the caches fill, so that they do not fail.
+/// How long the server waits at startup for its caches to fill. Early queries wait in the socket meanwhile, instead of
+/// failing.
 const FIRST_LISTS: Duration = Duration::from_secs(3);
 const BIND_DELAY: Duration = Duration::from_secs(2);
 /// The maximum time for which an upstream response is cached, as in kubeadm's configuration of CoreDNS.

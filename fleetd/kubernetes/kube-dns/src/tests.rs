@@ -146,7 +146,7 @@ fn only_pods_and_nodes_are_served() {
     }
 }
 
-/// Runs `client` against the DNS server. The argument of `client` records the names that were forwarded to the upstream
+/// Runs `client` against the DNS server. `client` receives a list of the names that were forwarded to the upstream
 /// server. The upstream server answers only names that end in `example.com`.
 async fn with_server(client: impl AsyncFnOnce(&RefCell<Vec<String>>)) {
     if !test_kit::own_mounts_and_network() {

@@ -10,7 +10,8 @@
 //!                                                  that has a host name
 //! ```
 //!
-//! As with CoreDNS, a Service's own name has the SRV records of all its ports, which Helm charts use to find peers.
+//! As with CoreDNS, a Service's own name has the SRV records of all its ports. Helm charts use these records to find
+//! peers.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{BuildHasher, RandomState};
@@ -184,9 +185,9 @@ impl Zone {
         Some(answer)
     }
 
-    /// Returns whether this server is authoritative for a name. The reverse names of public addresses outside the
-    /// cluster are never included, even if a headless Service lists such an address, because the Service must not take
-    /// over that address's reverse name.
+    /// Returns whether this server is authoritative for a name. It is never authoritative for the reverse name of a
+    /// public address outside the cluster. Otherwise a headless Service could take over that reverse name by listing
+    /// the address.
     fn is_ours(&self, name: &str) -> bool {
         match reverse_address(name) {
             Some(IpAddr::V4(address)) => {

@@ -27,8 +27,8 @@ impl UdpTargets {
         Self { by_frontend: all }
     }
 
-    /// Returns whether a flow's conntrack entry is outdated. `before` holds the previous targets, which reveal the
-    /// frontends that were removed, and `is_local` recognises the node's addresses.
+    /// Returns whether a flow's conntrack entry is outdated. `before` holds the previous targets, and is used to find
+    /// removed frontends. `is_local` recognises the node's addresses.
     pub(crate) fn is_stale(
         &self,
         before: &Self,

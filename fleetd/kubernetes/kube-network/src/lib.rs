@@ -37,7 +37,8 @@ use tokio::time::sleep;
 pub use agent::Agent;
 pub use engine_net::dual_stack::Subnet;
 
-/// The interval between checks for lost routes, earlier failures, and ports that other programs took or freed.
+/// The interval of the periodic check. The check looks for lost routes, for earlier failures, and for ports that other
+/// programs have taken or freed.
 const RECHECK: Duration = Duration::from_secs(10);
 /// The pause after an update. Changes that arrive during the pause are applied together.
 const PAUSE: Duration = Duration::from_millis(50);
@@ -55,8 +56,8 @@ pub struct Settings {
     pub dns_port: u16,
     /// CNI plugins connect pods and nodes. Services are still proxied.
     pub cni: bool,
-    /// Whether to tunnel even to nodes of the same subnet. Clouds need this, because they drop packets with addresses
-    /// that they have not assigned.
+    /// Whether to tunnel even to nodes of the same subnet. Clouds need this, because a cloud's network drops packets
+    /// whose addresses the provider did not assign.
     pub always_tunnel: bool,
 }
 
@@ -76,7 +77,8 @@ pub enum Error {
     Remove(#[source] PodError),
 }
 
-/// Tells the engine with this exec root how to connect pods. Call it before kubelet starts, after every boot.
+/// Tells the engine how to connect pods. `exec_root` is the engine's exec root. After every boot, call this before
+/// kubelet starts.
 pub fn prepare(settings: &Settings, exec_root: &Path) -> Result<(), Error> {
     engine_settings(settings, OVERHEAD)?.write(exec_root).map_err(Error::Engine)
 }
@@ -125,7 +127,8 @@ fn follow(mut kernel: kernel::Kernel, mut caches: Caches) -> BoxFuture<'static, 
     })
 }
 
-/// Removes everything that this crate and the engine have set up for pods. End the pods and [`run`] first.
+/// Removes everything that this crate and the engine have set up for pods. Before calling this, stop the pods and drop
+/// the future from [`run`].
 pub fn remove(exec_root: &Path) -> Result<(), Error> {
     pods::remove(exec_root).and_then(|()| Ok(kernel::remove_tables()?)).map_err(Error::Remove)
 }

@@ -1,7 +1,7 @@
 //! Computes the routes to other nodes' pods, and the rules on who may reach this node's pods. This module does no I/O.
 //!
 //! Hosts outside the cluster cannot reach pods or cluster IPs, just as they cannot reach containers without published
-//! ports. VXLAN has no authentication, so VXLAN packets are accepted only from nodes, and a packet that a node merely
+//! ports. VXLAN has no authentication, so VXLAN packets are accepted only from nodes. A packet that a node merely
 //! forwards does not count as sent by that node.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -70,8 +70,8 @@ pub(crate) fn ways(
     ways.into_iter().collect()
 }
 
-/// Returns the WireGuard peers, which are the nodes that the routes in `ways` lead to. A node whose key is missing or
-/// duplicates another node's key is left out, and so is unreachable.
+/// Returns the WireGuard peers, which are the nodes that the routes in `ways` lead to. A node is left out if its key is
+/// missing or duplicates another node's key. That node is then unreachable.
 pub(crate) fn peers(
     ways: &[(Subnet, Way)],
     nodes: &Snapshot<Node>,

@@ -12,8 +12,7 @@ use tokio::sync::watch;
 /// The minimum time between two writes. It usually lets the cache reflect the first write before the second is made.
 const INTERVAL: Duration = Duration::from_secs(1);
 
-/// The desired annotations. An annotation that this process has not set yet keeps the value that an earlier process
-/// left.
+/// The desired annotations. Until this process sets an annotation, any value from an earlier process is kept.
 #[derive(Clone, Default)]
 pub(crate) struct Report {
     annotations: watch::Sender<BTreeMap<&'static str, String>>,

@@ -39,8 +39,8 @@ pub(crate) struct Port {
     pub(crate) protocol: Protocol,
     /// The port's frontends. No frontend belongs to two ports.
     pub(crate) frontends: Vec<(Frontend, Kind)>,
-    /// The targets of new connections under the traffic policy `Cluster`. The next field holds the targets under
-    /// `Local`.
+    /// The targets of new connections under the traffic policy `Cluster`. The field `local` holds the targets under the
+    /// policy `Local`.
     pub(crate) cluster: Vec<Target>,
     pub(crate) local: Vec<Target>,
     /// The endpoints that existing flows may keep using.
@@ -75,7 +75,8 @@ pub(crate) struct Target {
     pub(crate) is_local: bool,
 }
 
-/// A function that returns the address of the program or pod that has taken a port of this node, if there is one.
+/// A function that looks up a port of this node. If a program or pod has taken the port, the function returns that
+/// listener's address.
 type Listener<'a> = &'a dyn Fn(Protocol, u16) -> Option<SocketAddrV4>;
 
 /// Computes what this node proxies. Anything that cannot be served is reported in `problems`.
@@ -227,7 +228,7 @@ fn sources(service: &Service) -> Option<Vec<Subnet>> {
     (!texts.is_empty()).then(|| ranges.filter(|range| !range.is_ipv6()).collect())
 }
 
-/// Removes conflicting frontends, so that each frontend belongs to only one port. Frontends that the API server
+/// Removes conflicting frontends, so that each frontend belongs to only one Service port. Frontends that the API server
 /// allocated take precedence over frontends that users chose. A program that listens on the node keeps its port, so
 /// that a Service cannot cut off ssh or the store.
 fn settle_conflicts(

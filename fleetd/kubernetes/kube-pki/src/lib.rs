@@ -1,8 +1,8 @@
 //! Kubernetes' CAs and the certificates that they sign. Time comes in as an argument.
 //!
-//! Kubernetes has a CA separate from the cluster's, because it signs certificates on request and a certificate from the
-//! cluster's CA would give access to kv. Every certificate is valid from 1975 on, so a machine whose clock is behind
-//! accepts it, and only its expiry matters.
+//! Kubernetes has its own CA, because it signs certificates on request. If it used the cluster's CA, those certificates
+//! would give access to kv. Every certificate is valid from 1975 on, so only its expiry matters. A machine therefore
+//! accepts the certificate even if the machine's clock is behind.
 
 use std::net::IpAddr;
 
@@ -49,7 +49,7 @@ fn create_ca(name: &str) -> Result<Pair, PkiError> {
     Ok(Pair { cert: cert.pem(), key: key.serialize_pem() })
 }
 
-/// A certificate with which `user` may do everything, valid for [`ADMIN_LIFE`].
+/// Issues a certificate that gives `user` full access. It is valid for [`ADMIN_LIFE`].
 ///
 /// # Errors
 /// Fails if the secrets are damaged.

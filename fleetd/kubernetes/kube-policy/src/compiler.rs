@@ -82,8 +82,8 @@ struct Compiler<'a> {
     namespaces: BTreeMap<&'a str, &'a Labels>,
     /// The pods with their addresses, by namespace.
     pods: BTreeMap<&'a str, Vec<(Ipv4Addr, &'a Pod)>>,
-    /// The name of each peer's set, which equal peers share. The key includes the policy's namespace if the peer has no
-    /// namespace selector.
+    /// Maps each peer to the name of its set. Equal peers share a set. If the peer has no namespace selector, the key
+    /// includes the policy's namespace.
     peer_sets: BTreeMap<(Option<&'a str>, &'a Peer), String>,
     /// The alternative conditions that match each named port, by protocol and name.
     named_ports: BTreeMap<(u8, &'a str), Vec<Vec<Condition>>>,

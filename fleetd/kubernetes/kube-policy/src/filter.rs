@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 use std::ops::RangeInclusive;
 
-/// A node's packet filter. A packet must pass both the `egress` and the `ingress` map. A map lets a packet pass
-/// unchecked if it does not list the packet's address.
+/// A node's packet filter. A packet must pass both the `egress` and the `ingress` map. If a map has no entry for the
+/// packet's address, the packet passes that map unchecked.
 #[derive(Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Filter {

@@ -1,8 +1,8 @@
 //! The loopback port through which a node's programs reach an API server that is ready.
 //!
-//! All connections go to one server, and only that server is probed. When it fails or is slow and another server is
-//! ready, the connections are closed, since a server that lost power would leave watches hanging. While no other server
-//! is ready, the connections stay open.
+//! All connections go to one server, and only that server is probed. If that server fails or is slow, the forwarder
+//! switches to another ready server. It then closes the open connections, because watches would hang if the old server
+//! has lost power. While no other server is ready, the connections stay open.
 
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -135,8 +135,8 @@ impl Forwarder {
     }
 }
 
-/// Returns the first ready server. Each server is probed once the previous one has failed or used up its head start.
-/// `head_start` applies to the first server.
+/// Probes the servers in order, and returns the first to answer as ready. Each probe gets a head start: the next probe
+/// begins when that time is up, or when a probe fails. `head_start` is the time for the first server.
 async fn first_ready(
     servers: &[Ipv4Addr],
     mut head_start: Duration,

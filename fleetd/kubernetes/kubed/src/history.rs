@@ -12,8 +12,8 @@ use crate::files::{self, RUN};
 /// A file that kvd writes once for each data directory.
 const KV_FORMAT: &str = "/var/lib/kv/member/format";
 
-/// Returns when this machine's kv data directory was created. It uses the ctime, which every file system has and no
-/// copy preserves.
+/// Returns when this machine's kv data directory was created. It uses a file's ctime, because every file system records
+/// the ctime, and copying a file never preserves it.
 pub(crate) fn data_time() -> Option<i64> {
     std::fs::metadata(KV_FORMAT).ok().map(|file| file.ctime())
 }

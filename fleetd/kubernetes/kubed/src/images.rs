@@ -1,9 +1,11 @@
-//! Copies an image that was built or loaded on a manager to the node whose kubelet pulls it.
+//! Copies images from managers to other nodes, so that a kubelet can pull an image that was built or loaded on a
+//! manager.
 //!
-//! Before each pull by tag, the engine writes the image's name to a socket and waits. Among the images that this node
-//! and the managers have under that name, the most recently tagged one is used. A copy keeps the tag time of its
-//! original, so it never takes precedence over a newer build. An image that is also in its registry is not copied: pods
-//! pull it from there, with their own credentials.
+//! Before each pull by tag, the engine writes the image's name to a socket and waits. This node and the managers may
+//! each have an image of that name, and the most recently tagged image is used. A copy keeps the tag time of its
+//! original, so it never takes precedence over a newer build.
+//!
+//! If an image is also in its registry, it is not copied. Pods pull it from the registry, with their own credentials.
 
 use std::net::Ipv4Addr;
 use std::path::Path;
@@ -78,7 +80,8 @@ pub(crate) fn listen(own: Ipv4Addr) -> Result<BoxFuture<'static, ()>> {
     }))
 }
 
-/// Runs an image copy for as long as it makes progress, and sends the engine heartbeats so that it keeps waiting.
+/// Runs an image copy for as long as it makes progress. Meanwhile, sends heartbeats to the engine, so that the engine
+/// keeps waiting.
 async fn supervise(
     copy: impl Future<Output = Result<()>>,
     stall: &StallTimeout,
@@ -183,8 +186,8 @@ fn describe(name: &str, image: &Value) -> Option<Tagged> {
     })
 }
 
-/// Checks that [`send`] may copy an image to another node. This machine's image called `name` must have this `id`, and
-/// must not be in its registry.
+/// Checks that [`send`] may copy an image to another node. The local image `name` must have the given `id`, and must
+/// not be available from the registry.
 pub(crate) async fn check_offered(name: &str, id: &str) -> Result<Reply> {
     let tagged = find(name).await?.filter(|it| it.id == id && !it.is_in_registry);
     Ok(Reply::Image(Some(tagged.with_context(|| format!("it has no image {name} of its own with that id"))?)))

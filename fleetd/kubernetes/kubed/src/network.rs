@@ -1,5 +1,5 @@
-//! The task that runs the node's network. It restarts when encryption, its only changeable setting, is turned on or
-//! off.
+//! The task that runs the node's network. The task restarts when encryption is turned on or off. Its other settings
+//! cannot change.
 
 use std::path::Path;
 use std::time::Duration;
@@ -51,7 +51,8 @@ pub(crate) fn start(
     }))
 }
 
-/// Waits until the stored encryption setting equals `awaited`. Read errors are left to the daemon's passes to report.
+/// Waits until the stored encryption setting equals `awaited`. Read errors are ignored here, because the daemon's
+/// passes report them.
 async fn encryption_becomes(awaited: bool) {
     while !matches!(files::load_cluster(), Ok(Some(cluster)) if cluster.settings.is_encrypted() == awaited) {
         tokio::time::sleep(POLL_INTERVAL).await;

@@ -150,7 +150,7 @@ async fn unit_problem(part: &str, unit: &str) -> Option<Problem> {
     Some(problem(part, &reason, restarts >= RESTARTS || state == "failed"))
 }
 
-/// Returns the last line of a log that is an error message from a Go program or from one of ours.
+/// Returns the last error line in a log. It recognises the error messages of Go programs and of our own programs.
 fn last_error(log: &str) -> &str {
     let is_error = |line: &&str| {
         line.strip_prefix(['E', 'F']).is_some_and(|rest| rest.starts_with(|it: char| it.is_ascii_digit()))

@@ -110,7 +110,8 @@ impl Store {
         std::future::pending().await
     }
 
-    /// Writes the settings unless they have changed since `view`, and submits the unit by which other machines join.
+    /// Writes the settings to kv, unless the stored settings have changed since `view` was read. Also submits the fleet
+    /// unit that makes other machines join.
     pub(crate) async fn publish(&self, cluster: &Cluster, view: &View) -> Result<()> {
         let unit = StoredUnit { options: UnitOptions::parse(JOIN_UNIT[1])?, target: TargetState::Launched };
         self.registry
@@ -142,7 +143,7 @@ impl Store {
         Ok(())
     }
 
-    /// Returns the lease of the lock for starting an API server, or `None` unless `manager` holds that lock.
+    /// If `manager` holds the lock for starting an API server, returns the lock's lease. Otherwise returns `None`.
     pub(crate) async fn turn_of(&self, manager: Ipv4Addr) -> Result<Option<i64>> {
         let turn = self.client().get(RESTART).await.context("kv does not answer")?;
         Ok(turn.filter(|pair| pair.value == manager.to_string().as_bytes()).map(|pair| pair.lease))
@@ -174,7 +175,7 @@ impl Store {
     }
 
     /// Registers `name` as the only node name of the machine `id`. A worker cannot take the name of another member,
-    /// even of one that is down, because that would give the worker the Secrets of that node's pods.
+    /// even if that member is down. With the name, the worker would get the Secrets of that node's pods.
     pub(crate) async fn bind(&self, name: &str, id: &str, is_manager: bool) -> Result<()> {
         let key = format!("{NODES}{name}");
         let all = self.client().get_prefix(NODES).await?.kvs;

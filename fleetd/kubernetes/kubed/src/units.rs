@@ -29,8 +29,9 @@ pub(crate) struct Unit {
     text: String,
     /// The path and contents of the program's configuration file.
     file: Option<(String, String)>,
-    /// kubelet's serving certificate. It is included so that a renewal restarts kubelet. Before 1.35, kubelet keeps
-    /// presenting its initial certificate to clients that connect by address, such as the API server.
+    /// kubelet's serving certificate. It is included so that a renewal restarts kubelet. Before 1.35, kubelet needs
+    /// that restart: it keeps presenting its initial certificate to clients that connect by address, as the API server
+    /// does.
     certificate: String,
     generation: String,
 }

@@ -1,5 +1,5 @@
-//! Prevents a task from running twice when its agent shuts down cleanly. Call these functions after [`run`](crate::run)
-//! was dropped. If the store is unreachable, they do as much as they can.
+//! Handles a clean shutdown of the agent, so that a task and its replacement do not run at the same time. Call these
+//! functions after [`run`](crate::run) was dropped. If the store is unreachable, they do as much as they can.
 //!
 //! When the engine is stopped, its tasks are stopped too. When the engine is restarted, they keep running. fleetd
 //! queries the service manager to tell the two cases apart.

@@ -13,8 +13,8 @@ use crate::engine::{Engine, EngineError, Result, found, invalid};
 
 /// How long a pull may go without progress.
 const STALL_TIMEOUT: Duration = Duration::from_secs(300);
-/// A task reuses the result of a pull that began at most this long before the task needed the image. An older pull may
-/// have missed a push to the tag.
+/// How recently a pull must have begun for another task to reuse its result. An older pull may have missed a push to
+/// the tag.
 const SAME_TIME: Duration = Duration::from_millis(250);
 
 /// The result of ensuring an image. `Ok(Some(error))` means that the pull failed but the machine already had the image.
@@ -29,8 +29,8 @@ pub(crate) struct Images {
 }
 
 impl Images {
-    /// Pulls an image. Succeeds if the image exists afterwards, even when the pull failed, since it may have been built
-    /// locally.
+    /// Pulls an image. A failed pull is not an error if the engine already has the image, because the image may have
+    /// been built locally.
     pub(crate) async fn ensure(&self, engine: &Engine, image: &str, auth: &str) -> Outcome {
         let needed_at = Instant::now();
         let shared = self.shared(image, auth);

@@ -49,7 +49,8 @@ const PARALLEL_STARTS: usize = 8;
 /// A future that borrows nothing.
 pub type BoxFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 
-/// Fetches the content of a secret or config from a manager, given the task's id and the secret's or config's id.
+/// Fetches the content of a secret or config from a manager. The arguments are the task's id and the id of the secret
+/// or config.
 pub type Secrets = Arc<dyn Fn(String, String) -> BoxFuture<Result<Bytes, String>> + Send + Sync>;
 
 /// What the agent must know of its machine.

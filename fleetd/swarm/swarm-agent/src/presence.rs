@@ -1,8 +1,9 @@
 //! Publishes the node's description to the cluster, under the lease that marks the node as ready.
 //!
 //! The lease does not depend on the engine, because containers keep running without the engine and must not be
-//! replaced. Two more records are published beside the description: the node's problems from `docker info`, for `docker
-//! node inspect`, and the reservations of plain containers, for the schedulers.
+//! replaced. Two more records are published beside the description. The first holds the node's problems from `docker
+//! info`, so that `docker node inspect` can show them. The second tells the schedulers what plain containers have
+//! reserved.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,6 +1,7 @@
-//! Sums the reservations of containers that the cluster endpoint placed on this machine, so that services and units do
-//! not use that capacity. The engine is queried only when its event stream starts, and after an event of such a
-//! container.
+//! Sums the reservations of the cluster endpoint's containers on this machine, so that services and units do not use
+//! that capacity.
+//!
+//! The engine is queried only when its event stream starts, and when an event concerns one of these containers.
 
 use engine_client::Request;
 use serde::Deserialize;

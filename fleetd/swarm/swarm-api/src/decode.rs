@@ -22,8 +22,8 @@ pub fn decode<T: DeserializeOwned>(body: &[u8]) -> Result<T, ApiError> {
     })
 }
 
-/// Extracts the error about an invalid keyword from the decoder's message, which follows Go's format. Docker checks
-/// keywords after decoding, so its errors for them lack the decoder's prefix and suffix.
+/// Extracts the error about an invalid keyword from the decoder's message, by removing the Go-style prefix and suffix.
+/// Docker's keyword errors have no such prefix or suffix, because Docker checks keywords after decoding.
 fn invalid_keyword(message: &str) -> Option<&str> {
     let (reason, _field) = message.strip_prefix("json: ")?.rsplit_once(" in Go ")?;
     Some(reason)

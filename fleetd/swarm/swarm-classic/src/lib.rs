@@ -1,6 +1,6 @@
 //! The program `swarm`, which has classic swarm's commands. It serves one Docker endpoint for all engines that are
-//! listed at a discovery URL, which may include Docker's own engines. Clusters do not need this program, because their
-//! managers serve the same endpoint.
+//! listed at a discovery URL. The list may include Docker's own engines. Clusters do not need this program, because
+//! their managers serve the same endpoint.
 //!
 //! The tests are in `tests/swarm-tests`.
 

@@ -58,9 +58,9 @@ impl Control {
         Some(Replicas { name: service.spec.name.clone(), count, updating, tasks: tasks.collect() })
     }
 
-    /// Returns the transaction that changes the number of replicas, or `None` if the service no longer has these
-    /// settings and this count. The change creates no new generation, so `docker service rollback` still undoes the
-    /// user's last change.
+    /// Returns the transaction that sets a service's replica count to `to`. Returns `None` if the count is no longer
+    /// `from`, or if the service's autoscaling settings differ from `settings`. The change creates no new generation,
+    /// so `docker service rollback` still undoes the user's last change.
     pub fn rescale(&self, id: &str, settings: &Settings, from: u64, to: u64) -> Option<Txn> {
         let change = |state: &State| {
             let old = state.services.get(id).filter(|service| service.mode() == Mode::Replicated(from))?;

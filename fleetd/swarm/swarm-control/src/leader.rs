@@ -33,8 +33,8 @@ pub struct Leader {
     control: Control,
     ownership: Ownership,
     orchestrator: Orchestrator,
-    /// When the term began. Waits are measured from this time on the monotonic clock, so a jump of the wall clock does
-    /// not affect them.
+    /// When this process became the leader. Waits are measured from this time on the monotonic clock, so a jump of the
+    /// wall clock does not affect them.
     epoch: Timestamp,
     /// The time of `epoch` on the monotonic clock.
     epoch_instant: Instant,
@@ -91,7 +91,8 @@ impl Leader {
         }
     }
 
-    /// Sets the machines that fleet drains only for a restart. Call this before the pass that first sees their drain.
+    /// Sets which machines are being drained only for a restart. Call this before any pass sees that those machines are
+    /// drained.
     pub fn set_restarting(&mut self, machines: BTreeSet<String>) {
         self.orchestrator.set_restarting(machines);
     }

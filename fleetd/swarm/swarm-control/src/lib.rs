@@ -36,7 +36,8 @@ pub type Body = http_body_util::combinators::BoxBody<Bytes, Infallible>;
 /// What the asynchronous methods of [`Host`] return.
 pub type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
-/// The operations that the daemon hosting a manager must provide. Machines are identified by their machine id.
+/// The operations that a swarm manager needs from the daemon in which it runs. Machines are identified by their machine
+/// id.
 pub trait Host: Send + Sync {
     /// Encrypts the content of the secret or config with this id.
     fn seal(&self, id: &str, plain: &[u8]) -> Result<Vec<u8>>;
@@ -85,8 +86,8 @@ impl Control {
         swarm_core::explain::explain(&mirror.state, name, &others, now())
     }
 
-    /// Reports which replicas have left data behind on a node or are waiting for their data, and what a drain of each
-    /// node would do to the replicas that have data there.
+    /// Reports which replicas have left data behind on a node, and which are waiting for their data. For each node, it
+    /// also reports how a drain would affect the replicas with data there.
     pub async fn volume_report(&self) -> Result<swarm_core::homes::Report> {
         self.read_with_homes(|state, homes| Ok(swarm_core::homes::report(state, homes))).await
     }

@@ -1,6 +1,6 @@
 //! Distributes the nodes' public keys for encrypted networks. A worker cannot read another node's records, so the
-//! leader copies each key to a place that all nodes may read. The copy is kept for as long as the key's machine is a
-//! node.
+//! leader copies each key to a place that all nodes may read. The copy is kept for as long as the key's owner remains a
+//! node of the swarm.
 
 use std::collections::BTreeMap;
 
@@ -29,8 +29,8 @@ impl PublicKeys {
         }
     }
 
-    /// Returns the machines whose published key is out of date, each with the key to publish, or `None` if its key must
-    /// be withdrawn.
+    /// Returns the machines whose published key is out of date. Each machine is paired with the key to publish, or with
+    /// `None` if its key must be withdrawn.
     pub(crate) fn changes(&self, state: &State) -> Vec<(&str, Option<&String>)> {
         let desired = |machine: &String| {
             if state.nodes.contains_key(machine) { self.announced.get(machine) } else { None }

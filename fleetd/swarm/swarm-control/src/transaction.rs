@@ -1,8 +1,9 @@
 //! Reads and writes on behalf of users, serialisable across all managers.
 //!
-//! Each write also changes one shared key, the *serial*, and succeeds only if the serial has not changed since the
-//! writer's copy of the state saw it. So a check made in memory (the name is free, the secret is unused) still holds
-//! when the write happens. A read fetches the serial from a quorum and waits until the manager's copy has caught up.
+//! Each write also changes one shared key, the *serial*. The write succeeds only if the serial in the store still
+//! matches the writer's copy of the state. So a check made in memory (the name is free, the secret is unused) still
+//! holds when the write happens. A read fetches the serial from a quorum and waits until the manager's copy has caught
+//! up.
 //!
 //! A store that is full accepts only deletions. A removal then deletes the serial instead of writing it.
 //!
@@ -28,8 +29,8 @@ use crate::codec::{self, Write};
 use crate::{Control, Result};
 
 const DEADLINE: Duration = Duration::from_secs(20);
-/// How many periods of [`DEADLINE`] a request may take while the store has a leader, and so is slow rather than
-/// unavailable.
+/// The time limit of a request to a slow store, in multiples of [`DEADLINE`]. The store counts as slow rather than
+/// unavailable for as long as it has a leader.
 const MAX_PERIODS: u32 = 6;
 const TOO_SLOW: &str = "The swarm's store has a leader, but did not finish the request in two minutes. The managers \
     may be overloaded. A change may still take effect: check that before you repeat the command.";
@@ -76,8 +77,8 @@ impl Control {
         }
     }
 
-    /// Reads the state like [`Control::read`], together with the records of where replicas' volumes are (their homes)
-    /// at the same revision.
+    /// Reads the state like [`Control::read`], and the replicas' homes at the same revision. A home records which node
+    /// has a replica's volumes.
     pub(crate) async fn read_with_homes<T>(
         &self,
         look: impl FnOnce(&State, &Homes) -> Result<T>,
@@ -151,9 +152,9 @@ impl Control {
         outcome
     }
 
-    /// Applies a change to a full store, provided that the change consists of deletions. The leader cannot write
-    /// either, so this function also deletes the assignments of a removed service's tasks, which makes their machines
-    /// remove the containers.
+    /// Applies a change while the store is full. The change must consist of deletions. When a service is removed, this
+    /// function also deletes its tasks' assignments, because the leader cannot write to a full store. The machines then
+    /// remove the tasks' containers.
     async fn delete(&self, decide: &mut (dyn FnMut(&State) -> Result<Vec<Change>> + Send)) -> Result<bool> {
         let (changes, serial, assignments) = {
             let mirror = self.mirror.borrow();
@@ -204,9 +205,9 @@ impl Control {
         }
     }
 
-    /// Waits for as long as a slow request may continue, then returns the error with which the request fails. The
-    /// store's status is checked in the second half of each period, by which time an election that began with the
-    /// request is over.
+    /// Acts as a request's timeout, and returns the error for that request. It waits for one period of `DEADLINE`, and
+    /// for further periods while the store has a leader, up to `MAX_PERIODS` in total. The store's status is checked in
+    /// the second half of each period. If an election began at the same time as the request, it is over by then.
     async fn wait_while_store_has_leader(&self) -> ApiError {
         for _ in 0..MAX_PERIODS {
             let deadline = Instant::now() + DEADLINE;
@@ -238,8 +239,8 @@ impl Control {
     }
 }
 
-/// Returns the transaction conditions which check that a change's virtual IPs are still free. The serial does not cover
-/// this, because the leader allocates from the same subnets without changing the serial.
+/// Returns the transaction conditions which check that a change's virtual IPs are still free. Checking the serial key
+/// is not enough, because the leader allocates from the same subnets without changing that key.
 fn vips_are_free(change: &Change) -> Vec<Compare> {
     let Change::Service(_, Some(service)) = change else { return Vec::new() };
     let vips = service.endpoint.virtual_ips.iter();

@@ -1,5 +1,5 @@
-//! Hands out the addresses of overlay networks.
-//! Virtual IPs, like ports, are allocated during the user's request, so exhaustion is an error that the user sees.
+//! Hands out the addresses of overlay networks. Virtual IPs, like ports, are allocated during the user's request, so
+//! the user gets an error if none are left.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
@@ -28,7 +28,8 @@ impl<'a> Addresses<'a> {
         Self { used }
     }
 
-    /// Allocates the address after the highest in use, so that caches have time to forget released addresses.
+    /// Allocates the address that follows the highest address in use. This gives caches time to forget a released
+    /// address before it is reused.
     pub(crate) fn allocate(&mut self, network: &'a Network) -> Result<Ipv4Addr, String> {
         let used = self.used.entry(&network.id).or_default();
         let address = network.spec.ipam.config.first().and_then(|config| {

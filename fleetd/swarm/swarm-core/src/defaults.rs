@@ -1,5 +1,5 @@
-//! The defaults for unset fields of a spec. They are never stored, because clients expect their spec back as they sent
-//! it.
+//! The defaults for unset fields of a spec. The defaults are never stored, because clients expect to read back exactly
+//! the spec that they sent.
 
 use sha2::{Digest, Sha256};
 use swarm_api::{Nanos, RestartPolicy, SECOND, ServiceSpec, TaskSpec, UpdateConfig};

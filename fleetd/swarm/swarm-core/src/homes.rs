@@ -14,7 +14,7 @@ use crate::placement::Constraint;
 use crate::volumes::Policy;
 use crate::{State, TaskRecord, assignment, render};
 
-/// The label that the API adds to a task to say which data the task's slot has left on other nodes.
+/// The label that reports which data a task's slot has left on other nodes. The API adds it to the task.
 const LEFT_BEHIND_LABEL: &str = "rmachine.volumes.left-behind";
 /// The maximum number of homes kept for slots that no longer exist.
 const MAX_UNUSED: usize = 1000;
@@ -102,9 +102,8 @@ pub(crate) fn location<'h>(state: &State, homes: &'h Homes, task: &TaskRecord) -
     home.former.iter().chain([&home.present]).rfind(|it| it.has_data_of(state, task))
 }
 
-/// Looks for a named volume of this task among the volumes that removed services have left behind, and returns its
-/// location. This finds the data of a service that was renamed. Only slots with the same number as the task's slot are
-/// considered.
+/// Finds the data of a renamed service. If a removed service has left behind one of this task's named volumes, returns
+/// that volume's location. The volume must come from a slot with the same number as the task's slot.
 fn inherited<'h>(state: &State, homes: &'h Homes, task: &TaskRecord) -> Option<&'h Location> {
     if !has_data(state, task) {
         return None;
@@ -213,7 +212,8 @@ pub fn render_task(state: &State, homes: &Homes, task: &TaskRecord) -> Task {
     rendered
 }
 
-/// Returns a message for each slot that has left data behind, or has data and no node. The keys are `SERVICE.SLOT`.
+/// Returns messages about the slots' data, keyed by `SERVICE.SLOT`. A slot gets a message if it has left data behind,
+/// or if it has data but is still waiting for a node.
 pub fn notes(state: &State, homes: &Homes) -> BTreeMap<String, String> {
     let note = |task: &TaskRecord| {
         if is_waiting(state, homes, task) {

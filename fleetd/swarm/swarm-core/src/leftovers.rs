@@ -1,8 +1,8 @@
 //! Finds leftover tasks: tasks that are being removed but may still run, and so may still write to the volumes of their
 //! successors.
 //!
-//! Leftovers are the tasks of a removed service whose name is in use again, and the replicas that a service dropped in
-//! a scale-down before it was scaled up again. A slot's own earlier tasks do not count as leftovers.
+//! Leftovers arise in two ways: a service is removed and its name is reused, or a service is scaled down and then up
+//! again. A slot's own earlier tasks do not count as leftovers.
 
 use std::collections::BTreeMap;
 
@@ -28,8 +28,8 @@ impl<'a> Leftovers<'a> {
         Self { by_name }
     }
 
-    /// Returns a leftover task that a task of this service must wait for. Replicas removed by scaling down block only
-    /// new slots.
+    /// Returns a leftover task that must stop before a task of this service starts. A leftover from a scale-down delays
+    /// only tasks in new slots.
     pub(crate) fn ahead_of(&self, service: &ServiceRecord, is_new_slot: bool) -> Option<&'a TaskRecord> {
         let own_count = is_new_slot && matches!(service.mode(), Mode::Replicated(_));
         let tasks = self.by_name.get(&service.spec.name.to_ascii_lowercase())?;

@@ -2,8 +2,8 @@
 //!
 //! A client that can reach the registry lists the image's platforms in the spec. Otherwise a node finds out only by
 //! trying to run the image. The failed task records the mismatch, and is kept for as long as the service has the same
-//! image and settings. So a node that emulates the image's architecture does run the image, and `service update
-//! --force` tries all nodes again.
+//! image and settings. `service update --force` changes the settings, so all nodes are tried again. Because each node
+//! simply tries the image, a node can also run it by emulating its architecture.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,8 +11,8 @@ use swarm_api::{Platform, TaskSpec};
 
 use crate::{State, TaskRecord};
 
-/// The prefix of a task's error if its node cannot execute its image. Docker's task status has no error kind, so agent
-/// and leader share this text.
+/// The prefix of a task's error when the node cannot execute the task's image. Docker's task status has no error kind,
+/// so the leader recognises the agent's error by this text.
 pub const UNSUPPORTED_PLATFORM: &str = "unsupported platform";
 /// Part of a pull's error if the image lacks the node's platform. The text is the same in Docker and in all our
 /// releases.
@@ -79,7 +79,7 @@ impl<'a> Mismatches<'a> {
 
     /// Returns whether a task failed because of its node's architecture, and the service can still try a node of
     /// another architecture. Once every architecture has failed, this returns false and the task counts as a normal
-    /// failure, so that an update to an image that runs nowhere pauses or rolls back.
+    /// failure. An update therefore pauses or rolls back if no node can run its image.
     pub(crate) fn is_misplaced(&self, task: &TaskRecord) -> bool {
         self.contains(task) && self.doubtful_machines(&task.service_id).len() < self.state.nodes.len()
     }

@@ -27,8 +27,8 @@ pub struct State {
     /// The endpoints, by network id and address.
     pub endpoints: BTreeMap<(String, Ipv4Addr), Endpoint>,
     pub nodes: BTreeMap<String, NodeRecord>,
-    /// The machines that were removed from the swarm. Publishing a presence is not enough for them to become nodes
-    /// again.
+    /// The machines that were removed from the swarm. A removed machine does not become a node again merely by
+    /// publishing its `Presence` record.
     pub removed: BTreeSet<String>,
     pub health: BTreeMap<String, NodeHealth>,
     pub presences: BTreeMap<String, Presence>,

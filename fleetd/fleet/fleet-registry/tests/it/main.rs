@@ -1,4 +1,4 @@
-//! Tests the registry against a real etcd, which the tests start on loopback ports of its own.
+//! Tests the registry against a real etcd. The tests start each etcd on separate loopback ports.
 
 mod store_rules;
 

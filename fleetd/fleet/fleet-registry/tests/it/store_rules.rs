@@ -1,4 +1,4 @@
-//! Checks, key by key, which access workers have under the store rules of rmachine's clusters (kvd's
+//! Checks which keys a worker may read and write. The test uses the store's access rules for rmachine's clusters (kvd's
 //! `--client-cert-rules-file`). When you add a kind of key, specify here whether workers may read and write it.
 
 use fleet_join::{MemberRole, READ_ONLY};

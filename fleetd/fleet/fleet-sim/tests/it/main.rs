@@ -1,4 +1,5 @@
-//! Runs a small simulation on a real etcd, and checks that it reaches every step and that no unit runs twice.
+//! Runs a small simulation on a real etcd. Checks that the simulation reaches every step, and that no unit runs on two
+//! machines at once.
 
 mod simulated;
 

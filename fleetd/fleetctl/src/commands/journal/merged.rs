@@ -18,7 +18,8 @@ use crate::{cli::JournalArgs, client::Client, error::CliError, machines::Machine
 
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 const BACKLOG_TIMEOUT: Duration = Duration::from_secs(60);
-/// The number of past lines requested when following begins, to cover the lines written since the previous request.
+/// The number of past lines that `--follow` requests when it opens a stream. They cover anything that was logged since
+/// the previous request.
 const OVERLAP: u32 = 1000;
 
 /// A unit on a machine.

@@ -1,5 +1,5 @@
-//! The socket on which a hosted node serves its engine. It outlives sessions, so it answers while the node is locked
-//! or changes its role. `leave` and `unlock` are passed to the daemon's main loop.
+//! The socket on which a hosted node serves its engine. The socket stays open between sessions, so calls are answered
+//! even while the node is locked or changes its role. `leave` and `unlock` are passed to the daemon's main loop.
 
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};

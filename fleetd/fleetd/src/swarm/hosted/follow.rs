@@ -59,7 +59,7 @@ impl Follower {
         Ok(dial::client(tls, self.config.etcd_request_timeout, own, self.stores.subscribe())?)
     }
 
-    /// Returns the task that searches for the store's members after their addresses have changed, and passes the new
+    /// Returns a task that searches for the store's members after their addresses have changed. The task passes the new
     /// addresses to the store client.
     pub(crate) fn find_stores(&self, node: &Node, tls: Tls) -> impl Future<Output = ()> + use<> {
         let client = node.membership.cluster.client().clone();

@@ -85,8 +85,9 @@ pub(crate) fn complete(mut config: Config) -> Config {
     config
 }
 
-/// Stops the swarm's tasks or leaves them running when fleetd is signalled to end. Like units, tasks are stopped if
-/// fleetd's service is stopped for good. They are also stopped if the machine is shutting down or its disk has failed.
+/// When fleetd is signalled to exit, either stops the swarm's tasks or leaves them running. Like units, tasks are
+/// stopped if fleetd's service is stopped for good. They are also stopped if the machine is shutting down or its disk
+/// has failed.
 pub(crate) async fn depart(config: &Config, session: &Session) {
     let Some(node) = &session.node else { return };
     // Where rmachine named the service, no control group is needed to find it.

@@ -1,6 +1,6 @@
 //! Reconnects a cluster whose machines have got new addresses. Each machine does this for itself:
 //!
-//! 1. It ends its session, and writes its new address into its settings. A manager also signs itself a certificate for
+//! 1. It ends its session, and writes its new address into its settings. A manager also signs its own certificate for
 //!    the new address.
 //! 2. While the store does not answer, the machine searches for the managers. Its store client and its kvd try the
 //!    addresses that TLS has confirmed, which restores the quorum.

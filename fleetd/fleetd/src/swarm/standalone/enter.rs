@@ -199,8 +199,8 @@ async fn join_any(order: &mut JoinOrder<'_>) -> Result<Joined, JoinError> {
     }
 }
 
-/// Registers the node with a manager. Each member in `order` is tried in turn, because a member may be a worker, which
-/// can forward a join but cannot register a node.
+/// Registers the node with a manager. The members in `order` are tried in turn, because some may be workers. A worker
+/// can forward a join, but cannot register a node.
 async fn register(order: &JoinOrder<'_>, joined: &Joined, request: &EntryRequest) -> Result<Registration> {
     let path = format!("{PEER_PATH}register");
     let body = serde_json::to_vec(&request.availability)?;

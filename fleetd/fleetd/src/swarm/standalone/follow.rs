@@ -1,4 +1,4 @@
-//! Synchronizes a standalone node with its swarm, by performing the steps of a reconciliation pass that concern the
+//! Keeps a standalone node in sync with its swarm. In each reconciliation pass, this module performs the steps for the
 //! node's address, its state directory and its kvd.
 
 use anyhow::Context as _;
@@ -50,9 +50,9 @@ impl Daemon {
         Ok(())
     }
 
-    /// Returns the state updated with the host's current address and, on a manager, a valid certificate. Returns `None`
-    /// if nothing changes. This does not use the store, because reaching the store requires both the address and the
-    /// certificate.
+    /// Returns a copy of `state` that has the host's current address. On a manager, the copy also has a valid
+    /// certificate. Returns `None` if nothing changes. This does not use the store, because reaching the store requires
+    /// both the address and the certificate.
     pub(super) async fn adapted(&self, state: &NodeState) -> Result<Option<NodeState>> {
         let mut next = state.clone();
         let old = state.addresses;

@@ -109,9 +109,10 @@ impl Running {
         Ok(())
     }
 
-    /// Stops the node's tasks or leaves them running when the engine stops. The tasks keep running if the engine is
-    /// restarting. They also keep running on the only manager, since the whole store stops with it and nothing could
-    /// replace them. In both cases they are still stopped if the machine is shutting down or its disk has failed.
+    /// When the engine stops, either stops the node's tasks or leaves them running. The tasks keep running if the
+    /// engine is restarting. They also keep running if this node is the only manager, because the whole store then
+    /// stops too, and nothing could replace them. However, the tasks are always stopped if the machine is shutting down
+    /// or its disk has failed.
     pub(super) async fn depart(&mut self) {
         self.session.agents.shutdown().await;
         let is_only_manager = self.kvd.is_some() && self.state.stores.is_empty();

@@ -1,7 +1,7 @@
 //! Runs on each node, where it creates the directories of the node's volumes and deletes those of discarded volumes.
 //!
-//! A directory is deleted only if its volume is marked as discarded. A directory without a volume stays, since it may
-//! be retained or newer than a restored backup.
+//! A directory is deleted only if its volume is marked as discarded. A directory without a volume is kept: it may hold
+//! retained data, or the cluster may have been restored from a backup that predates the volume.
 
 use std::fs::{self, DirBuilder, File, Permissions};
 use std::io;
@@ -49,8 +49,8 @@ pub(crate) async fn keep_directories(
     }
 }
 
-/// Creates and deletes this node's volume directories. Returns the value of the node's annotation, and whether anything
-/// failed.
+/// Creates and deletes this node's volume directories. Returns the new value of the node's `deleted-volumes`
+/// annotation, and whether anything failed.
 fn reconcile(volumes: &Snapshot<PersistentVolume>, node: &str, root: &Path) -> (String, bool) {
     let mut own: Vec<_> =
         volumes.iter().filter(|it| is_ours(it) && it.metadata.annotation(NODE) == node).collect();
@@ -74,8 +74,8 @@ fn reconcile(volumes: &Snapshot<PersistentVolume>, node: &str, root: &Path) -> (
     (deleted.join(","), has_failed)
 }
 
-/// Validates and returns a volume's directory. Validation is needed because a user may have written the
-/// PersistentVolume by hand, whether to reach retained data or by mistake.
+/// Returns a volume's directory, after checking that it is directly in `root`. The path may be wrong, because users can
+/// write a PersistentVolume by hand, for example to reach retained data.
 fn directory(volume: &PersistentVolume, root: &Path) -> io::Result<PathBuf> {
     let path = Path::new(&volume.spec.local.path);
     let directory = path.file_name().map(|name| root.join(name)).filter(|directory| directory == path);
@@ -83,8 +83,8 @@ fn directory(volume: &PersistentVolume, root: &Path) -> io::Result<PathBuf> {
         .ok_or_else(|| io::Error::other(format!("{} is not directly in {}", path.display(), root.display())))
 }
 
-/// Creates a volume's directory, which pods running as any user can write to. Local users of the machine still cannot
-/// reach it, because the parent directory `root` has mode 0700.
+/// Creates a volume's directory, and makes it writable for pods that run as any user. Local users of the machine still
+/// cannot reach it, because the parent directory `root` has mode 0700.
 fn create(root: &Path, path: &Path) -> io::Result<()> {
     if path.symlink_metadata().is_ok() {
         return Ok(());

@@ -1,10 +1,9 @@
 //! Volumes that are directories on one node's disk.
 //!
 //! A client that may create a PersistentVolume can mount any directory of any node, so only managers write these
-//! objects (`provision`). Each node watches the volumes and manages their `directories`. The node lists the volumes
-//! whose directories it has deleted in an annotation of its own Node, and a manager then deletes their
-//! PersistentVolumes. The volumes are of the type `local`, for which kubelet applies `fsGroup`. Their size is not
-//! enforced.
+//! objects (`provision`). Each node watches the volumes and manages their `directories`. After deleting a volume's
+//! directory, the node lists that volume in an annotation of its own Node. A manager then deletes the PersistentVolume.
+//! The volumes are of the type `local`, for which kubelet applies `fsGroup`. Their size is not enforced.
 
 mod directories;
 mod provision;
@@ -22,7 +21,8 @@ pub(crate) const DIRECTORY: &str = "volumes";
 const PROVISIONED_BY: &str = "pv.kubernetes.io/provisioned-by";
 /// The key under which a volume records the name of its node.
 const NODE: &str = "rmachine.io/node";
-/// The annotation in which a node lists the UIDs of the volumes whose directories are gone, separated by commas.
+/// The annotation in which a node reports the volume directories that it has deleted. The value is a comma-separated
+/// list of the volumes' UIDs.
 const DELETED: &str = "rmachine.io/deleted-volumes";
 
 fn is_ours(volume: &PersistentVolume) -> bool {

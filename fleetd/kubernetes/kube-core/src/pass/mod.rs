@@ -96,8 +96,8 @@ impl Pass {
         Ok(error.map(Outcome::Failed).or(waiting.map(Outcome::Waiting)).unwrap_or(Outcome::Settled))
     }
 
-    /// Removes the control plane from a demoted manager. The secrets are erased last, because their presence is what
-    /// makes a later pass repeat an interrupted removal.
+    /// Removes the control plane from a demoted manager. The secrets are erased last. If the removal is interrupted, a
+    /// later pass finds the secrets and repeats the removal.
     fn follow_demotion(&self) -> Rule {
         if !self.node.is_manager && self.node.has_secrets {
             self.require(Step::Stop(CONTROL_PLANE))?;
@@ -107,9 +107,9 @@ impl Pass {
         Ok(())
     }
 
-    /// Stops the programs if their caches are stale because kv was restored or the clock was set back. The saved
-    /// [`History`] is reset only after the programs have stopped, so that a later pass still detects the stale caches
-    /// if this pass is interrupted.
+    /// Stops the programs if their caches are stale, which happens when kv is restored or the clock is set back. The
+    /// saved [`History`] is reset only after the programs have stopped. If this pass is interrupted, a later pass
+    /// therefore still detects the stale caches.
     fn follow_history(&self) -> Rule {
         let earlier = &self.node.history;
         let data = if self.node.is_manager {
@@ -146,8 +146,9 @@ impl Pass {
         Ok(())
     }
 
-    /// Synchronises the node's settings with kv's, and returns their version. The newer settings win, so a manager
-    /// republishes settings that a restore has lost.
+    /// Synchronises the node's settings with the settings in kv, and returns the Kubernetes version that they specify.
+    /// The newer settings win. If a restore has left older settings in kv, a manager therefore publishes its own
+    /// settings again.
     fn agree_on_settings(&self) -> Rule<Version> {
         let own = self.node.cluster.as_ref();
         let stored = self.view().and_then(|view| view.cluster.as_ref());

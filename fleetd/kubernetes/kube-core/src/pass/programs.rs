@@ -2,8 +2,8 @@
 //!
 //! A manager starts its API server only while it holds the *turn*, a cluster-wide lock in kv, and keeps the lock until
 //! the server is ready. An upgrade therefore restarts one server at a time. The lock also helps when the machines share
-//! a slow computer. An API server exits if its post-start hooks miss their fixed deadlines, so while it starts, it
-//! should not have to compete for the CPU with other starting servers or with its node's other programs.
+//! a slow computer. An API server exits if its post-start hooks miss their fixed deadlines. A starting server should
+//! therefore not compete for the CPU with other starting servers, or with its node's other programs.
 
 use std::time::Duration;
 

@@ -27,9 +27,8 @@ pub(super) struct Node {
     pub(super) start_seconds: u64,
     pub(super) starting_since: Option<u64>,
     pub(super) pass: Option<Pass>,
-    /// Whether the simulation checks that this node's pass does not restart the last ready API server. It is true if
-    /// the node's API server was ready when the pass began, and no fault that the pass cannot know of has occurred
-    /// since.
+    /// Whether the simulation fails if this node's pass restarts the last ready API server. It is set if the node's API
+    /// server was ready when the pass began. It is cleared by any fault that the pass cannot know of.
     pub(super) is_accountable: bool,
     pub(super) outcome: Option<Outcome>,
     /// The steps until kubed is killed.
@@ -124,8 +123,8 @@ impl World {
         self.backup = self.kv.clone();
     }
 
-    /// Restores kv from a backup. Unless `bumps` is set, the revision is not bumped, and climbs back to its former
-    /// value before any node reads it.
+    /// Restores kv from a backup. If `bumps` is set, the revision jumps far ahead. Otherwise the revision does not
+    /// reveal the restore, because it has caught up with its former value before any node reads it.
     pub(super) fn restore(&mut self, bumps: bool) {
         self.disturb("restore".into());
         let mut position = self.kv.position;
@@ -184,8 +183,8 @@ impl World {
         self.nodes.iter_mut().for_each(|node| node.is_accountable = false);
     }
 
-    /// Advances the time. The only timing assumption is that a manager which has just renewed the lock for starting an
-    /// API server restarts its server before the lock expires.
+    /// Advances the time. The simulation makes one timing assumption: after a manager renews the start lock, it
+    /// restarts its API server before that lock expires.
     pub(super) fn wait(&mut self, seconds: u64) {
         self.now += seconds;
         let Some((holder, _)) = self.turn.filter(|(_, end)| *end < self.now) else { return };

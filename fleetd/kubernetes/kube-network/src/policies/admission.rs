@@ -33,8 +33,8 @@ use crate::RECHECK;
 const CONNECTIONS: usize = 256;
 const LONGEST_REQUEST: u64 = 16 << 20;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
-/// How long a request waits for the kernel to have its rules. After this time, the policies that were listed for the
-/// request may be outdated, so the engine must repeat the request.
+/// How long an admission request waits for the pod's rules to be installed in the kernel. After this time, the
+/// request's list of policies may be outdated, so the engine must repeat the request.
 const RULES_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(super) struct Admission {

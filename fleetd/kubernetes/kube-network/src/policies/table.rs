@@ -1,7 +1,7 @@
 //! Translates a compiled filter into the nftables table `kube-policy`. This module does no I/O.
 //!
-//! Egress and ingress have separate hooks, so that accepting a packet in one does not skip the other. The node's own
-//! packets pass through neither, so kubelet's probes always arrive.
+//! Egress and ingress have separate hooks, so that a packet accepted by one hook must still pass the other. The node's
+//! own packets pass through neither hook, so kubelet's probes always arrive.
 
 use std::net::Ipv4Addr;
 

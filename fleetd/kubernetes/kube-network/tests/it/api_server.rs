@@ -1,5 +1,5 @@
-//! A minimal API server for testing kube-proxy and network policies. It supports lists and watches over plain HTTP,
-//! without selectors, and annotating Nodes.
+//! A minimal API server for testing kube-proxy and network policies. Clients can list and watch objects, and annotate
+//! Nodes. It uses plain HTTP, and does not support selectors.
 
 use std::collections::BTreeMap;
 use std::io::{self, BufRead, BufReader, Write};

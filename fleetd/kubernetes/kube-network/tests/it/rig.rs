@@ -128,8 +128,8 @@ impl Rig {
         self.launch(&|node, caches| kube_network::run(node.settings(service_range), caches));
     }
 
-    /// Runs an agent on each node. The agents read their policies from `server`, and also their Nodes if `server` has
-    /// any.
+    /// Runs an agent on each node. The agents read their policies from `server`. If `server` has Node objects, the
+    /// agents read their Nodes from it too.
     pub(crate) fn start_agents(&mut self, server: &ApiServer, encrypt: bool) {
         let dir = self.dir.path().to_owned();
         self.launch(&|node, mut caches| {

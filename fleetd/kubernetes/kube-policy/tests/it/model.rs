@@ -1,6 +1,6 @@
 //! Generates random clusters as API JSON, and works out which connections Kubernetes' documentation allows in them.
 //!
-//! It shares no code with the compiler. The tests of `kube-network` compare it with real packets too.
+//! This model shares no code with the compiler. The tests of `kube-network` compare the model with real packets too.
 
 use std::net::Ipv4Addr;
 

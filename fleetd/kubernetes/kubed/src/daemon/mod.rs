@@ -29,8 +29,8 @@ const IDLE_INTERVAL: Duration = Duration::from_secs(10);
 const RETRY_DELAY: Duration = Duration::from_secs(3);
 /// How long an error must last before it is reported as a failure.
 const FAILURE_DELAY: Duration = Duration::from_secs(180);
-/// How far the clock must jump backwards to count as set back. A large jump matters because an API server's self-issued
-/// certificate becomes valid only an hour before the server's start.
+/// How far the clock must jump backwards to count as set back. An API server backdates its self-issued certificate by
+/// only an hour, so after a large jump that certificate is not valid yet.
 const CLOCK_STEP: Duration = Duration::from_secs(1800);
 
 struct Daemon {
@@ -43,7 +43,7 @@ struct Daemon {
     /// The latest time that the clock has shown.
     clock: SystemTime,
     is_bound: bool,
-    /// The cluster's floating addresses, as of the last view. Until the first view, this holds all names in the API
+    /// The cluster's floating addresses, as last read from kv. Before the first read, this holds all names in the API
     /// server's certificate.
     floating: Vec<String>,
     /// The generation of the keys with which the daemon's tasks were started.

@@ -1,7 +1,7 @@
 //! Splits a container's log into lines, and labels each line with its task. This module does no I/O.
 //!
-//! A line is `[TIMESTAMP ][DETAILS ]TEXT`. Unless the task has a terminal, it is a frame whose eight-byte header holds
-//! the stream and the length.
+//! A line is `[TIMESTAMP ][DETAILS ]TEXT`. Unless the task has a terminal, each line is wrapped in a frame. The frame's
+//! eight-byte header holds the stream and the length.
 
 use bytes::BytesMut;
 use swarm_api::agent::LogSource;

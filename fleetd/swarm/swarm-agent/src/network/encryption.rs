@@ -8,8 +8,8 @@ use tokio::sync::watch;
 
 use crate::retry;
 
-/// Returns whether a new swarm created on this host encrypts its networks by default. It does if the data path address
-/// `address` is public and the kernel supports WireGuard. This call blocks.
+/// Returns whether a new swarm on this host encrypts its networks by default. That requires a public data path
+/// `address`, and a kernel that supports WireGuard. This call blocks.
 pub fn encrypts_by_default(address: std::net::IpAddr) -> bool {
     is_public(address) && has_wireguard()
 }
@@ -25,8 +25,8 @@ pub fn has_wireguard() -> bool {
     Path::new("/sys/module/wireguard").exists() || ["/lib/modules", "/usr/lib/modules"].iter().any(lists_it)
 }
 
-/// Returns the other nodes' public keys. If several nodes share an address, the key of the node that is up is used,
-/// since a node that left stays listed until `node rm`.
+/// Returns the other nodes' public keys. Several nodes can share an address, because a departed node stays listed until
+/// `node rm`. In that case, the key comes from the node that is up.
 pub(super) fn public_keys(all: &KeyedMesh, machine: &str) -> PublicKeys {
     let others = all.mesh.endpoints.values().filter(|endpoint| endpoint.machine != machine);
     let mut keyed: Vec<_> = others.filter_map(|it| Some((it, all.public_keys.get(&it.machine)?))).collect();

@@ -21,7 +21,8 @@ use crate::{Agent, RETRY, retry};
 
 /// The window in which changes are collected, so that they reach the engine together.
 const BATCH: Duration = Duration::from_millis(20);
-/// The interval at which the engine retries a failed setup, such as a port that another program holds.
+/// How often the engine retries a failed network setup. A setup can fail because another program holds a port, for
+/// example.
 const REPAIR_INTERVAL: Duration = Duration::from_secs(2);
 /// How long a task waits for its networks. The limit does not apply while a new network is waiting for the removal of
 /// the network that it replaces.

@@ -1,4 +1,5 @@
-//! Keeps one [`Runner`] for each task that has an assignment or a container, and wakes it when either changes.
+//! Keeps one [`Runner`] for each task that has an assignment or a container, and wakes the runner when the assignment
+//! or the container changes.
 
 mod create;
 mod plan;

@@ -81,7 +81,7 @@ fn message(state: TaskState) -> Option<&'static str> {
     }
 }
 
-/// The text appended to a task's status message, for the rest of its life, once its pull has failed.
+/// The text that is appended to a task's status message after a failed pull. It stays for the rest of the task's life.
 pub(super) const LOCAL_IMAGE: &str = "; the node's own copy of the image is used, because the pull failed: ";
 
 /// Replaces the part of a message that names the state.

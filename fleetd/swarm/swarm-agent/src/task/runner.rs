@@ -28,7 +28,7 @@ const SECRET_TIMEOUT: Duration = Duration::from_secs(30);
 #[derive(Clone)]
 pub(super) struct Input {
     pub(super) assignment: Option<Assignment>,
-    /// The exit code from the engine's event, since after `docker rm -f` there is no container to inspect.
+    /// The exit code from the engine's event. It is saved because `docker rm -f` leaves no container to inspect.
     pub(super) exit_code: Option<i64>,
 }
 
@@ -95,7 +95,7 @@ impl Runner {
         Ok(ControlFlow::Continue(()))
     }
 
-    /// Finds the container by its known id or by label, and notes it for the next report.
+    /// Finds the task's container by its known id or by label, and records the container's status for the next report.
     async fn inspect(&mut self) -> Result<Option<Container>> {
         let engine = &self.agent.engine;
         let mut container = None;
@@ -174,8 +174,8 @@ impl Runner {
     }
 
     /// Returns whether an earlier task of the same slot is still stopping on this machine. The agent must check this
-    /// itself, because the leader does not wait for a task that it has forgotten, or whose machine was down when the
-    /// task was replaced.
+    /// itself, because the leader does not always wait for the earlier task. The leader may have forgotten that task,
+    /// or may have replaced it while this machine was down.
     async fn has_stopping_predecessor(&self, assignment: &Assignment) -> Result<bool> {
         let slot = assignment.name.strip_suffix(&self.task).unwrap_or(&assignment.name);
         let running = self.agent.engine.running_tasks(slot).await?;

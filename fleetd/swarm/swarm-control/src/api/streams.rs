@@ -58,8 +58,8 @@ async fn follow_sources(
     }
 }
 
-/// Returns the tasks with a started container that belong to the service or task `id`. Returns `None` once `id` no
-/// longer exists.
+/// Returns the log sources of the service or task `id`. A task is included only if its container has been started.
+/// Returns `None` once `id` no longer exists.
 fn sources(state: &State, id: &str) -> Option<Vec<LogSource>> {
     let tasks = state.tasks.values().filter(|task| task.id == id || task.service_id == id);
     let sources = tasks.filter_map(|task| {

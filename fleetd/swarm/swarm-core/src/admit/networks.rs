@@ -202,8 +202,8 @@ fn complete_subnet(config: &mut IpamConfig, subnet: Ipv4Net) -> Result<()> {
     )
 }
 
-/// Returns the first free subnet of the pool that contains no node's address. Containers could not reach a node whose
-/// address is in their subnet.
+/// Returns the pool's first free subnet. A subnet is skipped if it contains a node's address, because containers in
+/// that subnet could not reach the node.
 fn free_subnet(state: &State, used: &[Ipv4Net]) -> Result<Ipv4Net> {
     let cluster = state.cluster.clone().unwrap_or_default();
     let pools = cluster

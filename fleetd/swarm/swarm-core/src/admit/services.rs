@@ -92,8 +92,8 @@ fn complete(state: &State, mut service: ServiceRecord) -> Result<ServiceRecord> 
     Ok(service)
 }
 
-/// Rejects a spec that names a driver which no node has, unless the service already uses that driver. The drivers of
-/// nodes that are down count as available.
+/// Checks that each driver in a spec is available on some node, even a node that is down. Drivers that the service
+/// already uses are not checked.
 fn check_drivers(state: &State, spec: &ServiceSpec, existing: &[Plugin]) -> Result<()> {
     let nodes: Vec<_> = state.nodes.keys().filter_map(|machine| state.presence(machine)).collect();
     for Plugin { kind, name } in drivers(&spec.task_template).iter().filter(|it| !existing.contains(it)) {

@@ -22,8 +22,8 @@ const STOPPED_GRACE: Nanos = 600 * SECOND;
 /// together with the managers, in which case it had no chance to announce its stop.
 const EARLY: Nanos = 30 * SECOND;
 
-/// Tracks since when each absent node has been unable to start tasks. These times are not stored, so a new leader
-/// restarts the grace period.
+/// Records when each absent node became unable to start tasks. These times are not stored, so a new leader restarts the
+/// grace period.
 #[derive(Debug, Default)]
 pub(super) struct Absences {
     since: BTreeMap<String, Timestamp>,
@@ -31,8 +31,8 @@ pub(super) struct Absences {
 }
 
 impl Absences {
-    /// Returns the nodes that replicas with data should stop waiting for: nodes that are lost, and nodes that an
-    /// operator drains. A node that holds the restart lock does not count as lost.
+    /// Returns the nodes that are lost or drained by an operator. Replicas with data on these nodes should stop waiting
+    /// for them. A node that holds the restart lock does not count as lost.
     pub(super) fn given_up(
         &mut self,
         pass: &mut Pass<'_>,

@@ -1,8 +1,8 @@
 //! Moves running replicas off drained nodes, in the order and with the parallelism of their service's updates.
 //!
 //! A slot counts against the parallelism while its task is starting, so the progress of a drain need not be stored.
-//! Replicas that wait for their node to return are stopped last, because the replicas that move may need them in order
-//! to become healthy.
+//! Some replicas do not move, but wait for their node to return. These are stopped last, because the moving replicas
+//! may need them in order to become healthy.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,8 +12,8 @@ use super::draft::{Draft, Slots, Task, current};
 use super::{Pass, affinity, restart};
 use crate::{Mode, ServiceRecord, State, TaskRecord, Trial, defaults};
 
-/// How long a service's drain may make no progress before its remaining replicas are moved at once, so that every drain
-/// ends.
+/// How long a service's drain may go without progress. After this time, all remaining replicas are moved together, so
+/// that every drain ends.
 const STALL_TIMEOUT: Nanos = 300 * SECOND;
 
 /// The drains in progress, by service id. They are not stored, so a new leader restarts the timeout.
@@ -63,7 +63,7 @@ impl Drains {
     }
 }
 
-/// Finds the task in a slot that still runs on a drained node, and returns the task's index and machine.
+/// Searches a slot for a task that still runs on a drained node. Returns the task's index and machine.
 fn drained_task<'t>(state: &State, tasks: &'t [Task<'_>]) -> Option<(usize, &'t str)> {
     tasks.iter().enumerate().filter(|(_, task)| task.is_live()).find_map(|(index, task)| {
         let machine = task.machine.as_deref()?;

@@ -80,7 +80,7 @@ impl Liveness {
     }
 }
 
-/// Returns how long to wait after a machine's five-second lease has expired before its tasks are replaced.
+/// Returns the grace period between the expiry of a machine's five-second lease and the replacement of its tasks.
 fn grace(state: &State) -> Nanos {
     let heartbeat = state.cluster.as_ref().map(|cluster| cluster.spec.dispatcher.heartbeat_period);
     let excess = heartbeat.filter(|period| *period > 0).map_or(0, |period| period - DEFAULT_HEARTBEAT);

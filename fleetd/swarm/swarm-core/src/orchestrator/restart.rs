@@ -51,8 +51,8 @@ pub(super) fn replace_ended(
     }
 }
 
-/// Whether a task must leave its machine. A replica that only violates the service's new constraints is left to the
-/// rolling update.
+/// Returns whether a task must leave its machine. Violating the service's new constraints is not enough to evict a
+/// replica, because the rolling update replaces that replica.
 fn must_leave(state: &State, service: &ServiceRecord, task: &TaskRecord, constraints: &[Constraint]) -> bool {
     let Some(machine) = task.bound_machine() else { return false };
     let is_global = matches!(task.slot, Slot::Machine(_));

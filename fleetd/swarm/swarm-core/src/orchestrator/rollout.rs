@@ -104,8 +104,8 @@ fn outdated_slots(state: &State, service: &ServiceRecord, slots: &Slots<'_>) -> 
     outdated.into_iter().map(|task| task.slot.clone()).collect()
 }
 
-/// Counts the new tasks that are still starting, and the new tasks that were first seen as running or as ended within
-/// the last `period`.
+/// Counts the new tasks that are still being monitored. A task is monitored while it starts, and for `period` after it
+/// is first seen to be running or to have ended.
 fn unfinished_trials(
     pass: &mut Pass<'_>,
     service: &ServiceRecord,

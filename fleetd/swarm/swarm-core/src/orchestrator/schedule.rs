@@ -11,8 +11,8 @@ use crate::placement::{Candidates, Obstacle, Placed, Request, Reservations, Sear
 use crate::volumes::Policy;
 use crate::{TaskRecord, assignment, homes};
 
-/// A machine is ranked last for a spec once this many of the spec's tasks have recently failed on it. The default task
-/// history keeps four ended tasks per slot, which is enough to reach this number.
+/// The number of recent task failures after which a machine is ranked last. Failures are counted separately for each
+/// spec. The default task history keeps four ended tasks per slot, which is enough to reach this number.
 const FAILURES: usize = 3;
 const FAILURE_WINDOW: Nanos = 300 * SECOND;
 

@@ -76,9 +76,10 @@ impl<'s, 'a> Search<'s, 'a> {
         search
     }
 
-    /// Reserves room for one copy on the best machine. The search picks the branch of the spread preferences that has
-    /// the fewest copies, and then the machine in that branch with the fewest copies. Ties go to the machine with the
-    /// fewest containers. Within the branch, machines that the request avoids come last.
+    /// Reserves room for one copy on the best machine. The spread preferences divide the machines into branches. The
+    /// search picks the branch with the fewest copies. Within that branch, it picks the machine with the fewest copies.
+    /// Ties go to the machine with the fewest containers. Within the branch, machines that the request avoids come
+    /// last.
     ///
     /// # Errors
     /// Fails if no machine is eligible. The error lists each machine's obstacle.

@@ -6,8 +6,9 @@ use swarm_api::Labels;
 
 use super::Reservation;
 
-/// The label of a container that the cluster endpoint placed with a reservation. Nodes report only containers with this
-/// label, because any other container may have been started by a unit whose reservation already covers it.
+/// The label that the cluster endpoint puts on a container when it reserves resources for that container. Nodes report
+/// only containers with this label. Any other container may belong to a unit, and so be covered by that unit's
+/// reservation.
 pub const PLACED_LABEL: &str = "org.rmachine.reserves";
 /// The label that records how many CPUs `--cpu-shares` reserved. The engine itself gets only a CPU weight.
 pub const CPUS_LABEL: &str = "com.docker.swarm.cpus";
@@ -20,7 +21,7 @@ pub fn is_active(state: &str) -> bool {
 }
 
 /// Returns the reservation of a container with these labels and `HostConfig` fields. A task's container reserves
-/// nothing, since the task already does.
+/// nothing, since the task itself holds the reservation.
 pub fn reservation(labels: &Labels, nano_cpus: i64, memory: i64, memory_reservation: i64) -> Reservation {
     if labels.contains_key(TASK_LABEL) {
         return Reservation::default();

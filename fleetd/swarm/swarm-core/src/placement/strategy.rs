@@ -5,8 +5,8 @@ use std::fmt;
 
 use super::{Candidate, Request, Reservation};
 
-/// How machines are ranked: by the reserved share of the resources that the container requests, then by their
-/// number of containers.
+/// How a machine is chosen for a container. Machines are ranked by the share of their resources that is reserved, and
+/// then by their number of containers. Only resources that the container requests are counted.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Strategy {
     /// The emptiest machine.
@@ -19,8 +19,8 @@ pub enum Strategy {
 }
 
 impl Strategy {
-    /// Returns the index of the best machine. In a tie, the first machine wins. The caller must leave machines that
-    /// have a [`Candidate::obstacle`] out of `eligible`.
+    /// Returns the index of the best machine. In a tie, the first machine wins. `eligible` must not include any machine
+    /// with a [`Candidate::obstacle`].
     pub fn choose(self, request: &Request, eligible: &[&Candidate<'_>], random: u32) -> Option<usize> {
         let load = |index: &usize| (reserved_share(eligible[*index], request), eligible[*index].containers);
         match self {
@@ -31,7 +31,8 @@ impl Strategy {
     }
 }
 
-/// Returns the sum of the percentages of memory and of CPUs that would be reserved after placing the container.
+/// Returns how full a machine would be after placing the container: the reserved percentage of its memory plus the
+/// reserved percentage of its CPUs. A resource counts only if the container requests it.
 fn reserved_share(candidate: &Candidate<'_>, request: &Request) -> u128 {
     let total = Reservation::from(&candidate.node.presence.description.resources);
     let percent = |needed: u64, free: u64, total: u64| match needed {

@@ -99,8 +99,8 @@ fn make_request(world: &mut World, random: &mut StdRng) {
     }
 }
 
-/// Ends all faults and lets the swarm recover. Only services whose image cannot run or whose update is paused get an
-/// update, because all others must recover unaided.
+/// Ends all faults and lets the swarm recover. A service gets an update only if its image cannot run or its update is
+/// paused. All other services must recover unaided.
 fn heal(world: &mut World) {
     world.stalled.clear();
     world.set_lock(None);

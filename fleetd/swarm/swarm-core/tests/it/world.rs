@@ -1,7 +1,7 @@
 //! A simulated store, leader and machines, without real containers.
 //!
-//! The image decides what a container does: `crash` fails and `batch` completes after running for one tick,
-//! `missing` is rejected, `unhealthy` fails while starting, and any other keeps running.
+//! The image decides what a container does: after running for one tick, `crash` fails and `batch` completes. `missing`
+//! is rejected, and `unhealthy` fails while starting. With any other image, the container keeps running.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -91,8 +91,8 @@ impl Order {
                 .is_some_and(|it| it.contains("on-node-failure"))
     }
 
-    /// Restricts or steers the container's placement to the machines that have the containers, networks and volumes it
-    /// uses.
+    /// Finds the machines that have the new container's dependencies: other containers, networks and volumes. Records
+    /// those machines as required or preferred for the placement.
     async fn locate_objects(&mut self, engines: &Engines) -> Result {
         // Clients take a 404 for a missing image, and pull.
         let invalid =

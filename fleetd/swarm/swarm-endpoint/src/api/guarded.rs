@@ -51,8 +51,8 @@ impl Endpoint {
         Box::pin(crate::serve_with(Arc::new(Tunnel { inner }), client))
     }
 
-    /// Returns the names of the volumes that have driver options, and so may mount a device, a share or a directory of
-    /// their host. Only machines that are up are queried.
+    /// Returns the names of the volumes that have driver options. Such a volume may mount a device, a share or a
+    /// directory of its host. Only machines that are up are queried.
     ///
     /// # Errors
     /// Fails if no engine answers.

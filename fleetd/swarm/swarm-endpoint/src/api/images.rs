@@ -1,5 +1,5 @@
-//! Serves the image routes. An image is listed once no matter how many machines have it. It is read from one machine,
-//! but tagged and removed on all of them.
+//! Serves the image routes. An image is listed once no matter how many machines have it. Reading an image uses one
+//! machine, whereas tagging or removing it applies to every machine that has it.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;

@@ -44,7 +44,7 @@ pub(super) async fn containers(mut call: Call<'_>) -> Result {
 }
 
 /// Returns each container's position in newest-first order, by container id. Engines list creation times only in whole
-/// seconds, so containers that were created in the same second on different machines are inspected to get their exact
+/// seconds. If containers on different machines were created in the same second, they are inspected to get their exact
 /// times.
 async fn ranks(lists: &Answers<Containers>) -> BTreeMap<String, usize> {
     let mut machines_by_second = BTreeMap::<_, BTreeSet<_>>::new();

@@ -75,8 +75,8 @@ fn unit(number: u64) -> UnitName {
     format!("unit-{number}.service").parse().expect("a valid name")
 }
 
-/// Returns a unit's content. Every third unit has a `Conflicts=` setting that keeps such units apart. The other units
-/// can run anywhere.
+/// Returns a unit's content. Units 0, 3, 6 and 9 conflict with each other (`Conflicts=`), so they need separate
+/// machines. The other units can run anywhere.
 fn content(number: u64, version: u64) -> UnitOptions {
     let apart = if number.is_multiple_of(3) { "[X-Fleet]\nConflicts=unit-[0369].service\n" } else { "" };
     let text = format!("[Service]\nExecStart=/bin/sleep {version}\n{apart}");

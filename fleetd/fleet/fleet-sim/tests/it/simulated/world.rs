@@ -60,8 +60,8 @@ impl World {
         self.inner().wrong.clone()
     }
 
-    /// Returns the total number of unit starts, and the number of starts that happened while the unit still ran on a
-    /// machine that was wrongly considered lost.
+    /// Returns the total number of unit starts, and the number of overlapping starts. A start overlaps if the unit is
+    /// still running on a machine that was wrongly considered lost.
     pub(crate) fn starts(&self) -> (usize, usize) {
         let inner = self.inner();
         (inner.starts, inner.handed_over)
