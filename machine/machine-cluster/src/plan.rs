@@ -16,7 +16,7 @@ use machine_types::MachineName;
 use crate::kubernetes::capacity;
 use crate::membership::deregister;
 use crate::quorum::{Observation, require_majority};
-use crate::{cluster, discovery, keys};
+use crate::{cluster, discovery, keyring, keys};
 
 /// What was decided for the machines of one `create`.
 pub struct Plan {
@@ -212,9 +212,9 @@ pub fn withdraw(context: &Context, plan: &Plan) {
     }
     let Ok(Some(cluster)) = cluster::find(context, &plan.name) else { return };
     if plan.is_new && cluster.members.is_empty() {
-        let removed = std::fs::remove_dir_all(context.store.cluster(&plan.name));
-        if let Err(error) = removed {
-            tracing::debug!(%error, cluster = %plan.name, "empty cluster not removed");
+        let removed = keyring::remove_all_but_former(&context.store.cluster(&plan.name));
+        if let Err(failure) = removed {
+            tracing::debug!(error = %failure.message, cluster = %plan.name, "empty cluster not removed");
         }
     }
 }

@@ -205,6 +205,27 @@ fn answer(members: &Members, own: u64, request: &Request) -> (u16, String) {
 }
 
 #[test]
+fn a_failed_create_keeps_the_former_cas_of_an_earlier_cluster_with_that_name() {
+    let here = Workstation::new();
+    let directory = here.store().join("clusters/demo");
+    let former_ca = directory.join("former-cas/old.pem");
+    std::fs::create_dir_all(directory.join("former-cas")).unwrap();
+    std::fs::write(&former_ca, "key").unwrap();
+    let image = boot_disk::testing::release(&here.store().join("image"), "1.0.0").unwrap();
+    let qemu = here.store().join("failing-qemu");
+    let script = "#!/bin/sh\necho QEMU emulator version 8.2.2; [ \"$1\" = --version ]\n";
+    machine_testbed::write_program(&qemu, script);
+
+    let mut create = here.command(&["create", "--cluster", "demo", "a"]);
+    create.arg("--qemu-image").arg(image.dir()).arg("--qemu-program").arg(qemu);
+    let failed = crate::decode_output(create.output().unwrap());
+
+    assert!(failed.err.contains("QEMU did not start"), "{}", failed.err);
+    assert_eq!(read(&former_ca), "key");
+    assert_eq!(std::fs::read_dir(directory).unwrap().count(), 1, "the new cluster's files are removed");
+}
+
+#[test]
 fn a_member_that_exists_is_not_made_again_and_stays_a_member() {
     let demo = Demo::new(&["q1", "q2"]);
     demo.refused(&["create", "--cluster", "demo", "q2"], &["\"q2\" already exists"]);
