@@ -90,7 +90,7 @@ pub(crate) struct ContainerConfig {
     pub(crate) labels: Option<BTreeMap<String, String>>,
 }
 
-/// Any object of the API, of which only the id matters.
+/// An API object, reduced to its id.
 #[derive(Deserialize)]
 pub(super) struct Identified {
     #[serde(rename = "ID", alias = "Id")]

@@ -1,13 +1,15 @@
 //! The messages that machines, fleetd and `rmachine` exchange about updates of the host OS.
 //!
-//! | route below [`BASE_PATH`] | body | answer |
+//! | route below [`BASE_PATH`] | request body | what it does |
 //! | --- | --- | --- |
-//! | `POST /v1/pre-reboot`, `POST /v1/steady-state` | [`LockRequest`] | the FleetLock protocol |
-//! | `GET` | | [`Overview`] |
-//! | `PUT /status/MACHINE` | [`Status`] | |
-//! | `GET /health/MACHINE` | | 200 if it is registered and its kv member serves |
-//! | `DELETE /lock/HOLDER` | | the lock is released without waiting |
-//! | `PUT /rejected/DIGEST`, `DELETE /rejected/DIGEST` | [`Rejection`] | |
+//! | `POST /v1/pre-reboot` | [`LockRequest`] | takes the restart lock, as in the FleetLock protocol |
+//! | `POST /v1/steady-state` | [`LockRequest`] | releases the restart lock, as in the FleetLock protocol |
+//! | `GET` on the base path itself | | returns an [`Overview`] |
+//! | `PUT /status/MACHINE` | [`Status`] | stores a machine's status |
+//! | `GET /health/MACHINE` | | returns 200 if the machine is registered and its kv member serves requests |
+//! | `DELETE /lock/HOLDER` | | releases the restart lock without waiting |
+//! | `PUT /rejected/DIGEST` | [`Rejection`] | marks a release as rejected |
+//! | `DELETE /rejected/DIGEST` | | allows a rejected release again |
 //!
 //! Every response with a status other than 200 has an [`ErrorBody`].
 

@@ -1,5 +1,5 @@
-//! Reports changes over a serial port. FUSE's notifications invalidate the caches, and the machine touches each changed
-//! file, so that inotify watchers there see `IN_MODIFY`.
+//! Notifies a machine of changed files in a directory that is shared over a serial port. FUSE notifications invalidate
+//! the machine's caches. The machine also touches each changed file, so that its inotify watchers see `IN_MODIFY`.
 
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::PathBuf;
