@@ -58,7 +58,7 @@ fn lld_dir() -> Option<PathBuf> {
 fn layout_arguments(lld_dir: &Path) -> Vec<String> {
     let mut arguments = Vec::new();
     let mut scripts = vec!["sorted.ld"];
-    // These cost the linker time, and the order is that of optimised code.
+    // Only release builds use these options: they slow down linking, and the function order applies to optimised code.
     if variable("PROFILE") == "release" {
         scripts.push("rare.ld");
         let wrapper = install_wrapper(lld_dir).expect("OUT_DIR is writable");

@@ -74,7 +74,7 @@ fn add_after_dependencies<'a>(name: &'a str, dependencies: &'a str, order: &mut 
 fn link(program: &Command, directory: &Path, arguments: &[&str], commands: &str) -> io::Result<Vec<u8>> {
     let mut command = Command::new(program.get_program());
     command.args(program.get_args()).env_remove("LD_PRELOAD").env("LC_ALL", "C");
-    // It syncs its output, which fails for a pipe.
+    // The output goes to a file, because grub-mkimage syncs its output, which fails for a pipe.
     let scratch = tempfile::tempdir()?;
     let [config, core] = ["config", "core"].map(|name| scratch.path().join(name));
     fs::write(&config, commands)?;

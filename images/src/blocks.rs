@@ -62,7 +62,7 @@ impl Blocks {
                 saved.extend(packed.len().to_ne_bytes());
                 saved.extend(packed);
             }
-            // Without it the next build only takes longer.
+            // If the cache cannot be written, the next build only takes longer.
             let _ = fs::write(path, saved);
         }
         Ok(Self {

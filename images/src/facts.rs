@@ -49,7 +49,7 @@ impl Facts {
 }
 
 fn from_git(workspace: &Path) -> Option<Facts> {
-    // A checkout inside another project's must not take that one's word.
+    // If the sources are inside another project's repository, git would report that project's commit.
     if !workspace.join(".git").exists() {
         return None;
     }

@@ -122,13 +122,13 @@ impl Modules {
         let content =
             packed::read(path).map_err(|source| ModulesError::Read { path: path.clone(), source })?;
         let info = modinfo::parse(&content).unwrap_or_default();
-        // The others are names of algorithms, which the kernel requests by itself.
+        // Soft dependencies without a module file are names of algorithms, which the kernel requests by itself.
         let soft = info.soft_before.into_iter().filter(|name| self.files.contains_key(name));
         let needs: Vec<String> = soft.chain(info.depends).collect();
         for needed in &needs {
             self.visit(needed, name, loaded, order)?;
         }
-        // They lie in the image as they are: it is compressed as a whole.
+        // Modules are stored uncompressed, because the image is compressed as a whole.
         let relative = path.strip_prefix(&self.base).expect("found below the base").with_file_name("");
         let file = path.file_name().and_then(|name| name.to_str()).and_then(packed::module_name);
         let file = format!("{}.ko", file.expect("it was found by its name"));

@@ -45,7 +45,7 @@ mod tests {
     fn every_form_holds_the_same_module() {
         let dir = tempfile::tempdir().unwrap();
         let module: Vec<u8> = (0..200_000u32).flat_map(|number| (number / 7).to_le_bytes()).collect();
-        // As the kernel's own build calls them.
+        // The compressors get the same options as in the kernel's own build.
         for (extension, call) in
             [("xz", ["xz", "--check=crc32", "--lzma2=dict=1MiB"]), ("gz", ["gzip", "-n", "-9"])]
         {

@@ -112,7 +112,7 @@ pub fn build_as(
     let mut command = cargo(arch, workspace, &target)?;
     command.args(["build", "--profile", profile.name(), "--target", arch.rust_target()]);
     if profile == Profile::Quick {
-        // Forced inlining is most of zstd's build.
+        // Forced inlining accounts for most of zstd's build time.
         command.env("CFLAGS", std::env::var("CFLAGS").unwrap_or_default() + " -DZSTD_NO_INLINE");
     }
     run(command, &packages, progress)?;
@@ -181,10 +181,10 @@ pub fn cargo(arch: Arch, workspace: &Path, target: &Path) -> Result<Command, Pro
     let cargo = std::env::var_os("CARGO").unwrap_or_else(|| OsString::from("cargo"));
     let mut command = Command::new(cargo);
     command.current_dir(workspace).env("CARGO_ENCODED_RUSTFLAGS", flags_for(arch, workspace, target));
-    // So that `rmachine` trusts images that whoever built it has signed.
+    // Embed the builder's public key, so that `rmachine` trusts the images that the same builder signs.
     command.env("RMACHINE_RELEASE_KEY", key.public_key().map_err(ProgramsError::Key)?);
     crate::Facts::of(workspace).tell(&mut command);
-    // What cargo told the program that calls this is not for build scripts: they would run anew.
+    // Remove the variables that cargo set for this process, because they would make build scripts run again.
     for (name, _) in std::env::vars_os() {
         if name
             .to_str()

@@ -509,8 +509,8 @@ pub(crate) mod tests {
     pub(crate) fn options(dir: &Path, key: &Path, files: &[&str]) -> Options {
         let program = |name: &str, text: &str| {
             let path = dir.join(name);
-            // Another process writes it. If this one did, a child of another test could inherit the open file, and
-            // the program could not be started.
+            // A separate process writes the file. If the test process wrote it, a child of another test could inherit
+            // the open file, and the program could not be started.
             let script = r#"printf %s "$0" >"$1""#;
             assert!(Command::new("sh").args(["-c", script, text]).arg(&path).status().unwrap().success());
             fs::set_permissions(&path, fs::Permissions::from_mode(0o755)).unwrap();

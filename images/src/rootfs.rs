@@ -236,7 +236,7 @@ fn add_modules(kernel: &Kernel, tree: &mut Tree) {
     ] {
         tree.file(&format!("{base}/{name}"), 0o644, table.into_bytes());
     }
-    // The initramfs has loaded those of the root, and their files are not here.
+    // The modules in `kernel.root` count as built in: the initramfs has loaded them, and their files are not here.
     let present = kernel.built_in.lines().chain(kernel.root.iter().map(|module| module.path.as_str()));
     for (name, index) in crate::module_index::files(&all, present) {
         tree.file(&format!("{base}/{name}"), 0o644, index);

@@ -60,7 +60,7 @@ pub(crate) fn stamp(image: &[u8]) -> Option<String> {
 fn stamp_in(description: &[u8]) -> Option<String> {
     let (_, ending) = std::str::from_utf8(description).ok()?.trim_end().rsplit_once(" Debian ")?;
     let (version, date) = ending.split_once(' ')?;
-    // A suffix such as `+deb12u1` is left out: the date orders those.
+    // A suffix such as `+deb12u1` is left out, because the date already orders builds that differ only in the suffix.
     let numbers: Vec<&str> = version.split(|c: char| !c.is_ascii_digit()).take(4).collect();
     let date = date.replace(['(', '-', ')'], "");
     let is_valid =

@@ -86,7 +86,8 @@ fn blocks_of(tree: &Tree, level: i32) -> Vec<(&[u8], i32)> {
     let mut blocks = Vec::new();
     for (path, entry) in tree.iter() {
         let Node::File(content) = &entry.node else { continue };
-        // Most of metal's size. At 19 they would be 3 % smaller, and take seven times as long.
+        // Drivers and firmware make up most of the metal image. At level 19 they would be 3 % smaller, but take seven
+        // times as long to compress.
         let is_of_hardware = path.contains("/kernel/drivers/") || path.starts_with("usr/lib/firmware/");
         let level = if is_of_hardware { level.min(12) } else { level };
         if content.len() >= BLOCK_SIZE as usize {

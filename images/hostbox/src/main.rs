@@ -15,7 +15,8 @@ fn main() -> ExitCode {
     engined::built_from(option_env!("RMACHINE_COMMIT"), option_env!("RMACHINE_COMMIT_TIME"));
     let mut args: Vec<OsString> = std::env::args_os().collect();
     let own = args.first().map(|name| base_name(name)).unwrap_or_default();
-    // For hosts that have only this file. It is not in the table, because the image has a small shim of its own.
+    // This serves hosts that have only the hostbox binary. The shim is not in the table of programs, because the image
+    // has a separate, small shim.
     if own == "engine-shim" {
         return engined::run_shim(args);
     }
@@ -37,7 +38,8 @@ fn main() -> ExitCode {
     let Some(program) = links.iter().rev().find_map(|link| find(&base_name(link.as_os_str()))) else {
         return unknown(&own);
     };
-    // A shell's name is its `$0`. Others, such as `gunzip`, choose by it what they do.
+    // A shell keeps the name that it was called by, as its `$0`. Other programs, such as `gunzip`, select their
+    // behaviour by name.
     if !matches!(program.name, "sh" | "bash") {
         args[0] = program.name.into();
     }

@@ -72,7 +72,7 @@ fn help_page(command: Command) -> String {
 fn append(page: &mut String, command: &mut Command) {
     let name = command.get_bin_name().unwrap_or(command.get_name()).to_owned();
     let mut shown = command.clone().term_width(80);
-    // As `--help` chooses: the long form, with its empty lines, only where something is told at length.
+    // As `--help` does, use the long form, with its blank lines, only if the command or an argument has long help.
     let is_long = shown.get_long_about().or(shown.get_after_long_help()).is_some()
         || shown.get_arguments().filter(|arg| !arg.is_hide_set()).any(|arg| {
             let mut values = arg.get_possible_values().into_iter();

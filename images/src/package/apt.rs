@@ -68,7 +68,7 @@ pub(super) fn refresh(
         // apt reports an unreachable mirror only in this warning.
         return Ok(!errors.contains("Failed to fetch"));
     }
-    // Its last line only says that something failed.
+    // Report all lines, because apt's last line only says that something failed.
     Err(fail(errors.lines().collect::<Vec<_>>().join(" ")))
 }
 
@@ -135,7 +135,7 @@ fn apt(tool: &str, cache: &Path) -> Result<Command, PackageError> {
         .map_err(|source| PackageError::Cache { path: cache.to_owned(), source })?;
     let mut command = Command::new(tool);
     command.arg("-o").arg(format!("Dir::Cache::pkgcache={}/apt-index.bin", cache.display()));
-    // apt would write the host's second index along with ours, which only root may.
+    // Otherwise apt would also write the host's `srcpkgcache` index, which requires root.
     command.args(["-o", "Dir::Cache::srcpkgcache="]);
     if cache.join(SETTINGS).exists() {
         command.arg("-c").arg(cache.join(SETTINGS));

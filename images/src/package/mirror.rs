@@ -218,7 +218,7 @@ fn versions(name: &str, cache: &Path) -> Result<Vec<String>, PackageError> {
 }
 
 fn fetch_list(directory: &str, name: &str, digest: &str, size: u64, path: &Path) -> Result<(), FetchError> {
-    // The name by digest stays right while a mirror is being updated, but not every mirror has it.
+    // The `by-hash` URL stays valid while a mirror is being updated, but not every mirror provides it.
     let packed = fetch_checked(&format!("{directory}/by-hash/SHA256/{digest}"), digest, size, path)
         .or_else(|_| fetch_checked(&format!("{directory}/{name}"), digest, size, path))?;
     let list = io::read_to_string(lzma_rust2::XzReader::new(packed.as_slice(), true))?;

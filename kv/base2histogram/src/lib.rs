@@ -143,7 +143,8 @@ fn bucket_of(value: u64) -> usize {
         return usize::try_from(value).expect("a value of two bits fits");
     }
     let shift = bits - 1 - SPLIT;
-    // The top bit and the SPLIT bits below it, counted on from where the power of two before ended.
+    // The top bit selects a group of buckets, one group per power of two. The next `SPLIT` bits select the bucket
+    // within the group.
     let within = (value >> shift) - (1 << SPLIT);
     let index = u64::from(shift + 1) * (1 << SPLIT) + within;
     usize::try_from(index).expect("there are fewer than 256 buckets")

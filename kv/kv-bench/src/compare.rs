@@ -242,7 +242,7 @@ async fn leader_gap(servers: &mut Servers) -> Result<f64, CompareError> {
     }
     let others: Vec<String> =
         endpoints.iter().enumerate().filter(|(at, _)| *at != leader).map(|(_, url)| url.clone()).collect();
-    // The client's own timeout must not be what is measured: short attempts, side by side.
+    // Several writers make short attempts in parallel, so that the result does not measure the client's own timeout.
     let mut writers = Vec::new();
     for at in 0..6 {
         let url = others[at % others.len()].clone();
@@ -312,7 +312,7 @@ async fn catch_up(
     servers.kill(2);
     let endpoints = servers.endpoints();
     let writer = client(&endpoints[..2], Duration::from_secs(60))?;
-    // It may have been the leader.
+    // The killed member may have been the leader, so wait until the cluster answers.
     writer.get("ready?").await.map_err(LoadError::from)?;
     let tenth = plan.keys / 10;
     for keys in [0..tenth, tenth..3 * tenth, 3 * tenth..plan.keys] {

@@ -173,7 +173,7 @@ impl Session {
         let request = request.header(header::CONTENT_TYPE, "application/json").body(body::full(json))?;
         let exchange = async {
             let mut connection = loop {
-                // Its task may not have finished the last response yet.
+                // The connection's task may not have finished the last response yet.
                 match self.pool.take() {
                     Some(connection) => break connection,
                     None => tokio::time::sleep(Duration::from_millis(1)).await,

@@ -136,7 +136,7 @@ impl Renewals {
     async fn begin(client: &Client) -> Result<Self, Error> {
         let lease = client.lease_grant(Duration::from_secs(600), 0).await?.id;
         let (requests, sent) = mpsc::channel(1);
-        // A server may say nothing before it was asked something.
+        // Queue a request before opening the stream, because a server might not respond until it receives one.
         let _ = requests.send(LeaseKeepAliveRequest { id: lease }).await;
         let stream = LeaseClient::new(client.channel()).lease_keep_alive(ReceiverStream::new(sent)).await?;
         let mut replies = stream.into_inner();

@@ -33,7 +33,8 @@ impl Reader {
     /// # Errors
     /// Fails if the file cannot be read or is not a bbolt file.
     pub fn open(file: File) -> io::Result<Self> {
-        // The second page begins where the first says, should that be damaged where most systems have it.
+        // The first meta page gives the page size, which is the offset of the second. If the first page is damaged,
+        // assume the usual page size.
         let first = meta(&file, 0);
         let second = meta(&file, first.as_ref().map_or(PAGE as u64, |meta| meta.1));
         let newest = [first, second].into_iter().flatten().max_by_key(|(transaction, ..)| *transaction);

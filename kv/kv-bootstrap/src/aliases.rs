@@ -18,7 +18,7 @@ pub(crate) async fn own<'a>(config: &Config, urls: impl IntoIterator<Item = &'a 
 
 /// Returns this member's URLs as `--initial-cluster` spells them. Other members derive its ID from that spelling.
 pub(crate) async fn as_listed(config: &Config) -> Result<&[String], ConfigError> {
-    // After a restore they may stand under another name.
+    // After a restore, the URLs may be listed under another member name.
     let is_advertised = |urls: &&Vec<String>| urls.iter().all(|url| config.advertise_peer.contains(url));
     if let Some(listed) = config.initial_cluster.values().find(is_advertised) {
         return Ok(listed);

@@ -81,7 +81,8 @@ async fn join(service: &impl Service, token: &str, config: &Config, role: Role) 
     let has_us = |members: &[Registration]| members.iter().any(|member| member.key.ends_with(&id));
     if let Role::Member { is_new } = role {
         let members = retry(|| service.members()).await?;
-        // A known member restarted while it waited, or its disk was replaced: only other members can say which.
+        // A member that is already registered either restarted while it waited or had its disk replaced. Only other
+        // members can tell which, and a cluster of size 1 has none.
         if has_us(&members) && size == 1 && is_new {
             return Err(
                 "found duplicate id: a member with these peer URLs began this cluster; use a new token"

@@ -52,7 +52,8 @@ pub(super) async fn fetch_identity(config: &Config, is_new: bool) -> Result<Iden
                 Err(BootstrapError::Bootstrapped { id, .. }) if !is_new => {
                     return Ok(joined(listings[0].cluster_id, id));
                 }
-                // Its former self may have been removed just now.
+                // Fail only once the member lists have settled, since this member's old entry may have just been
+                // removed.
                 Err(error) if settled => return Err(error),
                 Ok(None) if settled => {
                     return Err(BootstrapError::NotAMember(config.advertise_peer.join(",")));

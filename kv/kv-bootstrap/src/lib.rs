@@ -107,7 +107,7 @@ pub fn identify<'a>(
         let failed = |source| BootstrapError::Identity { path: path.clone(), source };
         match std::fs::read(&path) {
             Ok(text) => {
-                // The process that wrote it may have ended before its name was safe.
+                // The process that wrote the file may have ended before it synced the directory.
                 std::fs::File::open(dir).and_then(|dir| dir.sync_all()).map_err(failed)?;
                 let Written { cluster_id, member_id, initial_members } =
                     serde_json::from_slice(&text).map_err(|error| failed(error.into()))?;

@@ -135,7 +135,7 @@ impl Client {
     pub async fn reach(&self) -> Result<Channel> {
         match self.call(Kind::Read, status).await {
             Err(error @ (Error::NoEndpoint { .. } | Error::Timeout(_))) => Err(error),
-            // A refusal is an answer as well.
+            // Any other error still shows that a member answered.
             _ => Ok(self.channel()),
         }
     }

@@ -84,7 +84,7 @@ pub fn channel(endpoint: &str, config: &Config) -> Result<Channel, ConfigError> 
     let endpoint = Endpoint::from_static("http://kv.invalid")
         .tcp_nodelay(true)
         .executor(YieldingExecutor)
-        // A watch says nothing for hours: only this shows that the machine behind it is gone.
+        // A watch can be idle for hours, and then only keep-alive pings reveal that the server's machine is gone.
         .http2_keep_alive_interval(Duration::from_secs(2))
         .keep_alive_timeout(config.connect_timeout.max(Duration::from_secs(3)))
         .initial_connection_window_size(4 << 20)

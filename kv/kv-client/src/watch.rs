@@ -266,7 +266,7 @@ impl Position {
         let mut failures = 0_u32;
         loop {
             let (turn, channel) = client.current();
-            // A member that is cut off would say nothing for ever.
+            // A member that is cut off from the cluster would otherwise stay silent for ever.
             let opened =
                 tokio::time::timeout(limit, self.open_logged_in(channel.needing_a_leader(), turn)).await;
             let error = match opened.unwrap_or(Err(Error::Timeout(limit))) {
@@ -315,7 +315,7 @@ impl Position {
         let responses = client.watch(requests).await?.into_inner();
         let mut stream = Stream { _requests: sender, responses, created: ResponseHeader::default(), turn };
         stream.created = stream.receive().await?.header.unwrap_or_default();
-        // After the stream is open: a store that is replaced later breaks it again.
+        // Verify after opening the stream, so that any later replacement of the store breaks the stream and is noticed.
         self.verify(channel, stream.created).await?;
         Ok(stream)
     }
@@ -333,7 +333,7 @@ impl Position {
         }
         let mut kv = Client::kv(channel);
         if created.revision < seen.revision {
-            // This member may only be behind: a linearizable read tells.
+            // This member may only be lagging. A linearizable read shows whether it is.
             let one = RangeRequest { key: self.options.range().key, count_only: true, ..Default::default() };
             let now = kv.range(one).await?.into_inner().header.unwrap_or_default().revision;
             if now < seen.revision {

@@ -138,7 +138,7 @@ impl Rule {
 impl Keys {
     fn of(&self, common_name: Option<&str>) -> ClosedKeys {
         let closed = self.closed.iter().map(|key| (key.clone(), range(key, "")));
-        // Who has no name has no part of its own.
+        // Keys that contain the common-name placeholder are not opened to a certificate without a common name.
         let open = self.open.iter().filter(|key| common_name.is_some() || !key.contains(COMMON_NAME));
         ClosedKeys::new(
             closed.collect(),

@@ -336,7 +336,7 @@ impl Config {
                 reason,
             });
         }
-        // Who has a place in a cluster goes on there, whatever these flags say by now.
+        // An existing member stays in its cluster, whatever the initial-cluster flags now say.
         let by_flags = !is_restored
             && config.discovery.is_none()
             && config.discovery_srv.is_none()
@@ -458,7 +458,7 @@ fn retention(mode: &str, text: &str) -> Result<Retention, ConfigError> {
         "revision" => match text.parse::<i64>() {
             Ok(0) => Ok(Retention::All),
             Ok(revisions) if revisions > 0 => Ok(Retention::Revisions(revisions)),
-            // The default is a period; asked for revisions alone, keep a sensible number.
+            // `1h` is the default retention. If the user selected only the mode, keep a sensible number of revisions.
             _ if text == "1h" => Ok(Retention::Revisions(10_000)),
             _ => Err(bad()),
         },
@@ -502,7 +502,7 @@ fn tls(
         _ => return Err(ConfigError::CnAndHostname(common_names.clone(), hosts.clone())),
     };
     Ok(TlsFiles {
-        // As etcd: who names a CA wants it to be used.
+        // As in etcd, configuring a CA makes client certificates mandatory.
         require_client_cert: by_certificate || ca.is_some(),
         by_certificate,
         allowed,

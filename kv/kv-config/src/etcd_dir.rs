@@ -44,7 +44,7 @@ pub fn make_room(data_dir: &Path) -> io::Result<()> {
         return Ok(());
     }
     let renamed = data_dir.join(RENAMED);
-    // What an earlier restore left, whose member is gone.
+    // Remove the directory that an earlier restore left, if the member from that restore is gone.
     if renamed.exists() && !seed::counts(data_dir, RENAMED) {
         fs::remove_dir_all(&renamed)?;
     }

@@ -318,7 +318,8 @@ impl Flags {
         }
         let mut flags = Self::parse_args(args, &Environment::default())?;
         flags.notes.append(&mut unknown);
-        // As etcd has it: only on a command line the advertised URLs must follow those listened on.
+        // As in etcd, `listen-client-urls` requires `advertise-client-urls` on the command line, but not in a config
+        // file.
         flags.advertise_client_urls.get_or_insert_with(|| CLIENT.to_owned());
         Ok(flags)
     }
@@ -329,7 +330,8 @@ impl Flags {
         let (from_environment, unknown) = environment.flags(&known(&command), &args)?;
         args.extend(normalise(from_environment.clone(), &command));
         let (args, mut ignored) = ignored::take(args, &from_environment)?;
-        // What the environment says was added above; only help reports it.
+        // Environment variables were converted to arguments above, so clap must not read them. They are declared only
+        // for the help text.
         let command = command.mut_args(|arg| {
             let arg = arg.env(None::<&'static str>);
             if is_switch(&arg) { arg.value_parser(switch) } else { arg }

@@ -149,7 +149,7 @@ impl Jwt {
         let (signed_part, signature) = token.rsplit_once('.')?;
         let (head, claims) = signed_part.split_once('.')?;
         let head: Head = serde_json::from_slice(&BASE64.decode(head).ok()?).ok()?;
-        // Who signs does not choose how it is checked.
+        // The token must not choose the algorithm that verifies it.
         if head.alg != self.method
             || !self.key.verifies(signed_part.as_bytes(), &BASE64.decode(signature).ok()?)
         {

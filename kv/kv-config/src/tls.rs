@@ -116,7 +116,7 @@ impl Acceptor {
         let mut anew = self.anew.subscribe();
         let application = chain.as_deref().and_then(|chain| Application::of(chain.first()?));
         if application.is_some() {
-            // It may have been revoked during its handshake.
+            // Check at once, because the certificate may have been revoked during the handshake.
             anew.mark_changed();
         }
         while let Some((first, others)) = chain.as_deref().and_then(<[_]>::split_first) {
@@ -172,7 +172,8 @@ fn load(files: &TlsFiles) -> Result<Tls, TlsError> {
             let verifier =
                 if files.require_client_cert { verifier } else { verifier.allow_unauthenticated() };
             let lists = files.crl.as_deref().map(revocations).transpose()?.unwrap_or_default();
-            // The list is of this CA; chains through others, and one whose renewal is late, are let pass.
+            // The revocation list covers only this CA, so chains through other CAs are accepted. A list that is overdue
+            // for renewal is accepted too.
             let verifier = verifier
                 .with_crls(lists.clone())
                 .only_check_end_entity_revocation()
@@ -208,7 +209,7 @@ fn revocations(path: &Path) -> Result<Vec<CertificateRevocationListDer<'static>>
     let found: Result<Vec<_>, _> = CertificateRevocationListDer::pem_slice_iter(&bytes).collect();
     match found {
         Ok(found) if !found.is_empty() => Ok(found),
-        // What is no PEM may be DER, as with etcd; rustls says if it is not.
+        // As in etcd, a file that is not PEM is treated as DER. rustls reports an error if it is neither.
         Ok(_) if !bytes.is_empty() => Ok(vec![bytes.into()]),
         _ => Err(TlsError::Pem { path: path.into(), what: "revocation list" }),
     }

@@ -234,7 +234,8 @@ impl State {
         if token.auth_revision != self.view.auth.revision {
             return Err(ErrorKind::AuthOldRevision.into());
         }
-        // Ids are random: sooner or later each ended token lies behind a new one.
+        // Remove expired tokens among the few that follow the new token in key order. Ids are random, so every expired
+        // token is reached eventually.
         let next = self.view.scan(&token_key(&token.id), &[TOKEN + 1])?.take(SWEPT);
         let next = next.collect::<io::Result<Vec<_>>>()?;
         for (key, value) in next {

@@ -13,7 +13,7 @@ use crate::{
 
 impl State {
     pub(crate) fn compact(&mut self, revision: i64) -> Result<CompactionResponse, OpError> {
-        // Nothing is forgotten by compacting at 0, as long as nothing was.
+        // Compacting at revision 0 succeeds and does nothing, unless the store has been compacted before.
         if revision == 0 && self.view.compacted == 0 {
             return Ok(CompactionResponse { header: self.header() });
         }
@@ -51,7 +51,7 @@ impl State {
             let (key, bytes) = entry?;
             let at = layout::parse_stamp(&key)?;
             let obsolete = Obsolete::decode(&bytes)?;
-            // A deletion at the very revision stays, for a watch that starts there.
+            // A deletion at exactly the compacted revision is kept, for a watch that starts there.
             let keep_deletion = obsolete.deletion && at.main == view.compacted;
             if keep_deletion {
                 kept.get_or_insert_with(|| key.clone());

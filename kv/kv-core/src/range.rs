@@ -215,7 +215,7 @@ fn sort(request: &RangeRequest, found: &mut [KeyValue]) {
         return;
     }
     let descend = request.sort_order() == SortOrder::Descend;
-    // Equal ones stay in the order of their keys, whichever way it goes.
+    // The sort is stable, so ties stay in key order in both directions.
     found.sort_by(|a, b| {
         let order = match request.sort_target() {
             SortTarget::Key => a.key.cmp(&b.key),

@@ -214,7 +214,7 @@ mod tests {
             error(&nested(Request::RequestRange(all))).as_deref(),
             Some("a worker may not read `secret/*`")
         );
-        // The value as it was before is a read.
+        // Requesting the previous value counts as a read.
         let reads = PutRequest { prev_kv: true, ..put("secret/a") };
         assert!(error(&Kind::Put(reads)).is_some());
     }

@@ -208,7 +208,7 @@ impl Rights<'_> {
 
 /// Returns whether the `granted` ranges, sorted by start key, together cover `wanted`.
 pub(crate) fn covers<'r>(granted: impl Iterator<Item = &'r KeyRange>, wanted: &KeyRange) -> bool {
-    // Everything wanted before this is covered.
+    // All wanted keys before `reached` are covered.
     let mut reached = wanted.start().clone();
     for range in granted {
         if range.start() > &reached {

@@ -118,7 +118,7 @@ impl State {
         let answer = match self.isolated(|state| state.perform(&caller, op, time_ms)) {
             Ok(answer) => answer,
             Err(OpError::Refused(kind)) => Answer::Error(kind.name().to_owned()),
-            // The log knows users only: restrictions are checked where a call comes in.
+            // Log entries identify only users. Restrictions are checked by the member that receives the call.
             Err(OpError::Restricted(_)) => Answer::Error(ErrorKind::PermissionDenied.name().to_owned()),
             Err(OpError::Storage(error)) => return Err(error),
         };

@@ -310,7 +310,8 @@ proptest! {
             pair.step(step);
         }
         pair.check();
-        // Once swept, what counts against the quota is what a store that never held more would count.
+        // After the sweep, the size that counts against the quota equals that of a store that never held the removed
+        // data.
         while pair.state.sweep(3).expect("memory") {}
         pair.check();
     }

@@ -23,7 +23,7 @@ pub fn expand(pattern: &str) -> Result<Vec<String>, PatternError> {
             let last = last.parse::<u32>().ok()?;
             (first <= last && (last - first) as usize <= MAX_ADDRESSES).then_some(first..=last)
         });
-        // A bracketed IPv6 address is no range.
+        // A bracketed IPv6 address is not a range.
         let choices: Vec<String> = match numbers {
             Some(numbers) => numbers.map(|number| number.to_string()).collect(),
             None if inside.parse::<std::net::Ipv6Addr>().is_ok() => vec![format!("[{inside}]")],

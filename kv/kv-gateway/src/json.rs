@@ -25,7 +25,7 @@ const BASE64: GeneralPurpose = GeneralPurpose::new(
 pub(super) fn frame(text: &[u8], kind: &MessageDescriptor) -> Result<Bytes, Status> {
     let text = String::from_utf8_lossy(text);
     let reader = || serde_json::Deserializer::from_str(if text.trim().is_empty() { "{}" } else { &text });
-    // Fields of a later version are none of our business.
+    // Fields from later versions are ignored.
     let options = DeserializeOptions::new().deny_unknown_fields(false);
     let message =
         DynamicMessage::deserialize_with_options(kind.clone(), &mut reader(), &options).or_else(|error| {

@@ -104,7 +104,7 @@ async fn receive(
 ) -> io::Result<u16> {
     loop {
         match reader.next().await {
-            // A call of one message takes no more.
+            // A failed send is ignored, because a call that takes a single message stops receiving after it.
             Ok(Piece::Start(text) | Piece::More(text)) => drop(pieces.send(Ok(text.into())).await),
             Ok(Piece::Ping(payload)) => send(writer, PONG, &payload).await?,
             Ok(Piece::Close(_)) => return Ok(NORMAL_CLOSURE),

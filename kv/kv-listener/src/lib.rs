@@ -341,10 +341,10 @@ async fn serve_tls<H: Handler>(
 async fn serve<H: Handler>(mut stream: Box<dyn Wire>, handler: H) {
     let Some(answering) = handler.lines() else { return serve_http(stream, handler).await };
     let mut prefix = BytesMut::with_capacity(GREETING.len());
-    // What is no greeting differs from it in its first letter.
+    // Other traffic differs from the greeting in its first byte, so the loop ends after one read for it.
     while GREETING.starts_with(&prefix) && prefix.len() < GREETING.len() {
         let mut rest = (&mut stream).take((GREETING.len() - prefix.len()) as u64);
-        // Silent connections must not use up what is kept for members.
+        // Silent connections time out, so that they cannot use up the capacity that is reserved for members.
         if !matches!(tokio::time::timeout(HANDSHAKE, rest.read_buf(&mut prefix)).await, Ok(Ok(1..))) {
             return;
         }
@@ -401,7 +401,7 @@ fn serve_boxed(
         .timer(TokioTimer::new())
         .keep_alive_interval(ping_every)
         .keep_alive_timeout(ping_timeout);
-    // What is written by slices goes out frame by frame; copied into a buffer, small ones go together.
+    // Vectored writes would send each frame separately. The buffer combines small frames into one write.
     let stream = authority::Corrected::new(BufWriter::with_capacity(WRITE_BUFFER, stream));
     Box::pin(async move {
         let connection = server.serve_connection_with_upgrades(TokioIo::new(stream), service);

@@ -86,7 +86,7 @@ impl Reader {
             }
             State::Comment if c == '\\' => State::CommentEscape,
             State::Comment if is_newline => State::LineStart,
-            // A comment also goes on behind a backslash.
+            // A backslash at the end of a line continues a comment too.
             State::Comment | State::CommentEscape => State::Comment,
             State::ValueStart | State::Value if is_newline => {
                 self.end_assignment();

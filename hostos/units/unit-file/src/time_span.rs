@@ -138,7 +138,7 @@ pub fn format_span(span: Duration, accuracy: Duration) -> String {
         }
         let whole = left / size;
         let rest = left % size;
-        // Below a minute, what is left goes behind a decimal point.
+        // For units smaller than a minute, the remainder is written as a decimal fraction.
         let decimals =
             if rest > 0 && size < 60_000_000 && size > 1 { decimals(rest, size, accuracy) } else { None };
         if let Some(decimals) = decimals {

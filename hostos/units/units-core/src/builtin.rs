@@ -84,7 +84,7 @@ const TARGETS: &[(&str, &str)] = &[
         "[Unit]\nDescription=File System Check on %f\nDefaultDependencies=no\nAfter=%i.device local-fs-pre.target\nBefore=shutdown.target\nConflicts=shutdown.target\n[Service]\nType=oneshot\nRemainAfterExit=yes\nExecStart=true\n",
     ),
     (
-        // For those who edit sysctl.d and start this one again, as on other systems. PID 1 sets them at boot.
+        // PID 1 applies sysctl.d at boot. This unit lets users apply their edits by restarting it, as on other systems.
         "systemd-sysctl.service",
         "[Unit]\nDescription=Apply Kernel Variables\nDefaultDependencies=no\nBefore=shutdown.target\nConflicts=shutdown.target\n[Service]\nType=oneshot\nRemainAfterExit=yes\nExecStart=sysctl -q --system\n",
     ),

@@ -21,7 +21,7 @@ pub(crate) struct Job {
 impl<H: Host> Units<H> {
     /// Queues the jobs that a request needs, and returns the job of the requested unit.
     pub fn enqueue(&mut self, id: UnitId, kind: JobKind, mode: JobMode) -> Result<Option<JobId>, WireError> {
-        // A timer or socket must not undo the stop of its service.
+        // During a shutdown, a timer or socket must not start its service again.
         if self.unit(id).name.as_str() != "shutdown.target" {
             self.check_not_shutting_down(kind)?;
         }
@@ -113,7 +113,7 @@ impl<H: Host> Units<H> {
         let kind_of =
             |other: UnitId| self.unit(other).job.and_then(|job| self.jobs.get(&job)).map(|job| job.kind);
         let stops = |kind: JobKind| matches!(kind, JobKind::Stop | JobKind::Restart);
-        // Stops go before starts; of two stops, the later started one goes first.
+        // Stop jobs run before start jobs, and units stop in the reverse of their start order.
         let waits_for_earlier = |other| kind_of(other).is_some_and(|_| !stops(job.kind));
         // An automatic restart replaces the running stop of a sidekick that it wants by a start; it still waits for it.
         let restarts =
@@ -144,7 +144,7 @@ impl<H: Host> Units<H> {
             JobKind::Stop | JobKind::Restart | JobKind::TryRestart => self.stop_unit(job.unit),
             JobKind::Reload | JobKind::ReloadOrStart => self.reload_unit(job.unit),
         };
-        // The job may have ended by what it did.
+        // The call above may already have finished the job.
         if !self.jobs.contains_key(&id) {
             return;
         }
@@ -165,7 +165,7 @@ impl<H: Host> Units<H> {
         let unit = job.unit;
         let kind = job.kind;
         if result == JobResult::Done && matches!(kind, JobKind::Restart | JobKind::TryRestart) {
-            // Stopped; now the other half.
+            // The unit has stopped, so the restart continues as a start job.
             job.kind = JobKind::Start;
             job.running = false;
             self.run_queue.push_back(id);

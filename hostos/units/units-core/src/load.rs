@@ -25,7 +25,7 @@ impl<H: Host> Units<H> {
     /// Returns the ID of the named unit, reading the unit from disk if it is new.
     pub fn load(&mut self, name: &UnitName) -> UnitId {
         let id = self.reference(name);
-        // What failed to load may be there by now.
+        // Retry a unit that failed to load, since its file may have been added or corrected.
         let unit = self.unit(id);
         if unit.job.is_none()
             && matches!(unit.load, LoadState::NotFound | LoadState::Error | LoadState::BadSetting)
@@ -35,7 +35,7 @@ impl<H: Host> Units<H> {
             self.load_queue.push_back(id);
         }
         self.drain_load_queue();
-        // An alias may have led to another unit meanwhile.
+        // After loading, the name may be an alias of another unit.
         self.names.get(name).copied().unwrap_or(id)
     }
 
@@ -166,7 +166,7 @@ impl<H: Host> Units<H> {
         let section = if is_run { "Service" } else { name.kind().section().unwrap_or("Unit") };
         let own = Section::new(&file, section, &name, &host).with_origins(&origins);
         let own = Section { capacity: H::capacity, ..own };
-        // A unit that is refused for a key must not be reported to ignore it.
+        // Check first, so that a key for which the unit is refused is not also reported as ignored.
         let detail = crate::config::isolation::check(&own).and_then(|()| {
             warnings.extend(crate::config::keys::ignored(&file, &|index| place(&file, &origins, index)));
             self.parse_detail(&own)
@@ -323,7 +323,7 @@ impl<H: Host> Units<H> {
         self.names.retain(|name, id| units[id.index()].name == *name);
         self.load_queue.extend(self.names.values());
         self.drain_load_queue();
-        // The order that a job waited for may be gone.
+        // The ordering dependency that blocked a job may have been removed.
         self.run_queue.extend(self.jobs.keys());
         self.rearm_timers();
     }

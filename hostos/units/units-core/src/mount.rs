@@ -66,7 +66,7 @@ impl<H: Host> Units<H> {
             (ActiveState::Activating, false) => self.set_state(id, ActiveState::Failed, "failed"),
             (_, false) => self.set_state(id, ActiveState::Inactive, "dead"),
             (_, true) if result == WorkResult::TimedOut => {
-                // Processes that use it keep it; for all others it is gone.
+                // A detached filesystem stays available only to the processes that already use it.
                 self.host.perform(Effect::Detach(&mount_point));
                 self.set_state(id, ActiveState::Failed, "failed");
             }
@@ -74,7 +74,7 @@ impl<H: Host> Units<H> {
                 self.host.perform(Effect::Detach(&mount_point));
                 self.set_state(id, ActiveState::Inactive, "dead");
             }
-            // It is busy. Were it detached, what its users write by path would go to the disk below it.
+            // The filesystem is busy. If it were detached, later writes to its paths would go to the underlying disk.
             (_, true) => self.set_state(id, ActiveState::Active, "mounted"),
         }
     }

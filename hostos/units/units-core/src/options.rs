@@ -87,8 +87,8 @@ impl Options {
             logs_dir: "/var/log".into(),
             config_dir: "/etc".into(),
             control_socket: units_api::SOCKET.into(),
-            // User core's own, and those that make administrators elsewhere. Who is in core's is in group docker too,
-            // which is as good as root.
+            // `core` is the group of user core, and its members are also in `docker`, which is equivalent to root.
+            // `sudo` and `wheel` are the administrators' groups on other systems.
             admin_groups: ["core", "sudo", "wheel"].map(str::to_owned).to_vec(),
             syslog_socket: Some("/dev/log".into()),
             notify_socket: "/run/systemd/notify".into(),

@@ -53,12 +53,12 @@ impl<H: Host> Units<H> {
         self.host.perform(Effect::Emit(&Event::ShuttingDown { action, reason: reason.to_owned() }));
         let now = self.host.now();
         let has_explicit_timeout = self.running_units().into_iter().any(|id| self.has_stop_timeout(id));
-        // From here on each unit has its limit for shutdowns.
+        // Once this is set, `stop_limit` returns the timeouts that apply during a shutdown.
         self.shutdown =
             Some(Shutdown { action, began: now, has_explicit_timeout, forced: false, containers: None });
         self.cancel_starts();
         let target = self.load(&"shutdown.target".parse().expect("a valid name"));
-        // Everything conflicts with this target by default; the rest is stopped one by one.
+        // Units conflict with this target by default, so starting it stops them. The loop stops the remaining units.
         let _ = self.enqueue(target, JobKind::Start, JobMode::Replace);
         for id in self.running_units() {
             if self
@@ -144,7 +144,8 @@ impl<H: Host> Units<H> {
     pub(crate) fn check_shutdown(&mut self) {
         let Some(shutdown) = &self.shutdown else { return };
         let action = shutdown.action;
-        // A unit that did not need its time, as the engine without containers, earns the others none.
+        // The deadline is not extended if all units with an explicit timeout stop early, as the engine does when it has
+        // no containers.
         let is_early = self.host.now() < shutdown.began.after(self.options.shutdown_deadline / 2);
         if is_early
             && !self.running_units().into_iter().any(|id| self.has_stop_timeout(id))
@@ -185,7 +186,7 @@ impl<H: Host> Units<H> {
         let action = shutdown.action;
         let forced = shutdown.forced;
         if self.awaited_units().is_empty() {
-            // Only containers are waited for, which `check_shutdown` does.
+            // Only containers can be left, and `check_shutdown` waits for them.
             return;
         }
         if forced {

@@ -80,7 +80,7 @@ impl<H: Host> Units<H> {
             return;
         }
         self.set_state(id, ActiveState::Active, "running");
-        // Others that get this socket by `Sockets=` are not started by it.
+        // Only the socket's own service is started, not other services that name the socket in `Sockets=`.
         let service = self.load(&self.socket(id).config.unit.clone());
         if let Err(error) = self.enqueue(service, JobKind::Start, JobMode::Replace) {
             self.log_unit(id, 4, &format!("could not start its service: {error}"));

@@ -45,7 +45,7 @@ impl<H: Host> Units<H> {
     pub(crate) fn swap_stop(&mut self, id: UnitId) {
         let config = self.swap_config(id);
         self.cancel_work(id);
-        // At the end of a machine nothing has to come back into memory.
+        // When the machine shuts down, swap stays on, since its pages need not be read back into memory.
         let leave = self.shutdown.is_some() && self.options.pid1;
         if !leave && self.start_work(id, config.limit, Task::SwapOff(config)) {
             return self.set_state(id, ActiveState::Deactivating, "deactivating");

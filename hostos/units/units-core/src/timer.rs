@@ -57,7 +57,7 @@ impl<H: Host> Units<H> {
         if self.timer(id).config.persistent {
             let name = self.unit(id).name.clone();
             match self.host.timer_stamp(&name) {
-                // A wrong clock left it; the timer would rest until that moment.
+                // A timestamp in the future comes from a wrong clock, and would keep the timer idle until that time.
                 Some(last) if last > self.host.wall_clock() => {
                     self.log_unit(id, 4, "Not using persistent file timestamp, as it is in the future.");
                     self.timer_mut(id).last = self.host.wall_clock();
@@ -67,7 +67,7 @@ impl<H: Host> Units<H> {
                     timer.last = last;
                     timer.has_elapsed = true;
                 }
-                // The first time, now counts as the last run, or it would run at once.
+                // On the first start, record the current time as the last run. Otherwise the timer would fire at once.
                 None => {
                     self.host.perform(Effect::StampTimer(&name));
                     self.timer_mut(id).last = self.host.wall_clock();
@@ -90,7 +90,7 @@ impl<H: Host> Units<H> {
         let all = (0..self.units.len()).filter_map(|index| u32::try_from(index).ok()).map(UnitId);
         let is_waiting = |id: &UnitId| match (&self.unit(*id).detail, self.unit(*id).sub) {
             (Detail::Timer(_), "waiting") => true,
-            // Its dates may have been over only by a wrong clock.
+            // A wrong clock may have made all of the timer's dates appear to be in the past.
             (Detail::Timer(timer), "elapsed") => !timer.has_elapsed && !timer.config.calendars.is_empty(),
             _ => false,
         };
@@ -158,7 +158,8 @@ impl<H: Host> Units<H> {
                 TimerBase::Active => Some(unit.times.active_enter),
                 TimerBase::Boot => Some(Moment(0)),
                 TimerBase::Startup => Some(self.started),
-                // A start that was refused leaves the unit's times as they were: the span counts from there.
+                // A refused start does not update the unit's timestamps, so the span then counts from when the timer
+                // last fired.
                 TimerBase::UnitActive => {
                     triggered.map(|unit| unit.times.inactive_exit.max(timer.last_moment))
                 }
@@ -173,7 +174,7 @@ impl<H: Host> Units<H> {
             };
             let at = from.after(*span);
             let once = matches!(base, TimerBase::Active | TimerBase::Boot | TimerBase::Startup);
-            // These elapse once; when they have, they are over.
+            // These triggers fire only once.
             if once && at <= now && !(first && timer.last_moment < at) {
                 continue;
             }
@@ -185,7 +186,8 @@ impl<H: Host> Units<H> {
             let base = if timer.config.persistent && timer.last > 0 { timer.last } else { wall };
             let zone = self.host.time_zone();
             let next = |after| u64::try_from(calendar.next_in(i64::try_from(after).ok()?, &zone)?).ok();
-            // When daylight saving ends, the time at which it has just elapsed comes once more.
+            // When daylight saving ends, an hour of local time repeats. The timer must not fire twice for the same
+            // local time.
             let after_last = Some(timer.last).filter(|last| (1..=wall).contains(last)).map_or(Some(0), next);
             if let Some(at) = next(base).zip(after_last).map(|(at, earliest)| at.max(earliest)) {
                 candidates.push((now.after(Duration::from_micros(at.saturating_sub(wall))), at.max(wall)));

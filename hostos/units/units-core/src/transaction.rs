@@ -109,7 +109,7 @@ impl<'a> Transaction<'a> {
         let Some(kind) = self.collapse(kind, id) else { return Ok(()) };
         let kind = if self.displaced.contains(&id) { JobKind::Stop } else { kind };
         let unit = self.unit(id);
-        // A restart of what is masked or gone still stops it.
+        // Restarting a running unit that is masked or has lost its file is accepted, and still stops the unit.
         let only_starts = matches!(kind, JobKind::Start | JobKind::VerifyActive)
             || matches!(kind, JobKind::Restart | JobKind::Reload)
                 && id == self.anchor

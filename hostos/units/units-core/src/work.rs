@@ -66,7 +66,7 @@ impl<H: Host> Units<H> {
 
     pub(crate) fn work_timed_out(&mut self, id: UnitId) {
         if let Some(pid) = self.work_mut(id).and_then(|work| work.pid) {
-            // One that waits for a dead server may stay; the unit does not wait for it.
+            // A process that is blocked on a dead server may survive SIGKILL, so the unit does not wait for its exit.
             self.host.kill(pid, libc::SIGKILL);
             self.log_unit(id, 4, &format!("State '{}' timed out.", self.unit(id).sub));
             self.end_work(id, WorkResult::TimedOut);

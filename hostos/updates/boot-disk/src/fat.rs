@@ -176,7 +176,8 @@ impl Volume {
         put(&mut sector, at + 26, &first.to_le_bytes());
         put(&mut sector, at + 28, &(bytes.len() as u32).to_le_bytes());
         medium.commit(&sector, sector_offset)?;
-        // Ends at the end of the chain, which is beyond the table, or at a cluster that is free already.
+        // Free the old clusters. The loop stops at the end-of-chain marker, whose value is beyond the table, or at a
+        // cluster that is already free.
         while cluster >= FIRST_CLUSTER
             && let Some(next) = plan.table.get_mut(cluster as usize)
         {

@@ -36,7 +36,8 @@ pub fn inspect(medium: &impl Medium) -> Result<Content, DiskError> {
     let head = head?;
     let tail = tail?;
     let zeros = vec![0; MIB as usize];
-    // A partition table that another program wrote later leaves the mark, but changes the rest of the sector.
+    // Compare the whole sector: if another program writes a partition table later, the mark survives but the rest of
+    // the sector changes.
     Ok(if head.starts_with(&marked_sector(UNFINISHED)) || head == zeros && tail == zeros {
         Content::Blank
     } else if is_installed(medium)? {

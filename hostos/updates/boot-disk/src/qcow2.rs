@@ -127,7 +127,7 @@ mod tests {
         let dir = tempfile::tempdir().expect("a directory");
         let path = dir.path().join("disk.qcow2");
         let raw = dir.path().join("disk.raw");
-        // Over the end of a cluster, over the end of a second-level table, and over what was written.
+        // The writes cross the end of a cluster and the end of a second-level table. Each also overwrites earlier data.
         let writes = [(CLUSTER as u64 - 3, b"abcdef"), ((PER_TABLE * CLUSTER) as u64 - 2, b"ghijkl")];
         let mut disk = MemoryDisk::new(1 << 30);
         for (offset, bytes) in writes {

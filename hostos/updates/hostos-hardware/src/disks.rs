@@ -89,7 +89,7 @@ fn content(path: &Path) -> Result<(Content, String), DiskError> {
 /// and others across the whole disk.
 fn has_unlabelled_data(disk: &impl Medium) -> io::Result<bool> {
     let has_data = |offset| disk.read_at(SAMPLE, offset).map(|bytes| bytes != vec![0; SAMPLE]);
-    // That is the mark of an interrupted installation.
+    // On a disk that `inspect` found blank, data at the start is the mark of an interrupted installation.
     if has_data(0)? {
         return Ok(false);
     }

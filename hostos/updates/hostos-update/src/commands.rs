@@ -42,7 +42,7 @@ pub(crate) fn check(host: &Host) -> Result<String> {
 pub(crate) fn apply(host: &Host, args: &Apply) -> Result<String> {
     let mut updater = Updater::open_steady(host)?;
     let result = stage(&mut updater, args);
-    // While the updater is open, the daemon cannot restart the machine.
+    // Remove the upload while the updater is still open, which keeps the daemon from restarting the machine.
     let _ = std::fs::remove_dir_all(host.state_file(UPLOAD));
     result
 }
@@ -106,7 +106,7 @@ pub(crate) fn allow(host: &Host, name: &str) -> Result<String> {
     let mut updater = Updater::open_steady(host)?;
     let mut meant = cluster::rejections(&updater)?;
     meant.retain(|Rejection { release, .. }| {
-        // A version without a kernel stands for all of its builds.
+        // A version without the `+` suffix for the kernel matches all builds of that version.
         release.version == name
             || release.version.split('+').next() == Some(name)
             || release.to_string() == name

@@ -57,7 +57,7 @@ struct RestartPolicy {
 pub(crate) fn observe(host: &Host) -> Result<Observation> {
     let engine = Service::at_socket(host, SOCKET, "/containers")?;
     let listed: Vec<Summary> = engine.get("/json")?;
-    // One may be removed between the two requests.
+    // A container may be removed between the two requests.
     let found =
         listed.iter().filter_map(|summary| engine.get::<Container>(&format!("/{}/json", summary.id)).ok());
     Ok(found.map(part).collect())

@@ -73,7 +73,7 @@ impl<'a> Daemon<'a> {
         std::fs::create_dir_all(&directory).context(paths::STATE_DIRECTORY)?;
         let changes = Inotify::init(InitFlags::IN_NONBLOCK | InitFlags::IN_CLOEXEC)?;
         changes.add_watch(&directory, AddWatchFlags::IN_MOVED_TO)?;
-        // The health check of a trial waits for the boot itself, with its own deadline.
+        // During a trial, the health check waits for the boot instead, with its own deadline.
         if !self.watchdog_runs {
             self.wait_for_boot();
         }
@@ -123,7 +123,7 @@ impl<'a> Daemon<'a> {
         if updater.record().pending.as_ref().is_some_and(|pending| pending.urgency == Urgency::Forced) {
             return self.start_trial(updater, &self.host.settings()?);
         }
-        // In this order: the next holder of the lock must find the rejection.
+        // Share rejections before unlocking, so that the next holder of the lock sees them.
         cluster::share_rejections(updater)?;
         if updater.pending().is_none() {
             cluster::unlock(updater)?;
@@ -180,7 +180,8 @@ impl<'a> Daemon<'a> {
             self.countdown = None;
             return cluster::unlock(updater).map(|()| Some(reason));
         }
-        // Before the lock, not to be drained in vain; after it, because its last holder may have just rolled back.
+        // Check before locking, so that the machine is not drained for a rejected release. Check again afterwards,
+        // because the previous holder of the lock may have just rolled back.
         drop_if_rejected(updater, pending)?;
         cluster::lock(updater, settings)?;
         drop_if_rejected(updater, pending)?;
@@ -238,7 +239,7 @@ impl<'a> Daemon<'a> {
 
     fn restart(&mut self, updater: &Updater<'_>, reason: &str) -> Result<Option<String>> {
         let status = self.show(updater, Some(reason.to_owned()))?;
-        // A cluster that does not answer may be the very reason.
+        // Errors are ignored, because an unreachable cluster may be the reason for the restart.
         let _ = self.share(status);
         self.host.restart(reason)?;
         // The supervisor ends this process. No further round may judge a machine whose units are stopping.

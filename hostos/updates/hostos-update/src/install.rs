@@ -98,7 +98,7 @@ pub(crate) fn install(host: &Host, args: &Install, line: &str) -> Result<String>
         Content::Installed if args.unattended && request.is_some() && request != fulfilled.as_deref() => {
             check_unused(&path)?;
         }
-        // Or a machine that always boots from the network would install in a loop.
+        // Without this case, a machine that always boots from the network would reinstall at every boot.
         Content::Installed if args.unattended => {
             let message = format!(
                 "{name} is installed already; put it first in the firmware's boot order, or erase it and install \
@@ -135,7 +135,8 @@ pub(crate) fn install(host: &Host, args: &Install, line: &str) -> Result<String>
         }
         let mut disk = installation.finish()?;
         if disks::is_physical(&path) && !args.no_boot_entry {
-            // With an id, its first boot cannot take a stick that was never booted for it.
+            // Give the disk its id now, so that the first boot cannot confuse it with a USB stick that was never booted
+            // and so has no id either.
             disk.adopt()?;
             add_boot_entry(host, &disk.efi_partition()?);
         }

@@ -87,7 +87,7 @@ impl Offer {
 }
 
 pub(crate) fn remove_download(host: &Host) {
-    // What stays is overwritten by the next download.
+    // A failure is harmless, because the next download overwrites any leftover files.
     let _ = fs::remove_dir_all(host.state_file(DOWNLOAD));
 }
 

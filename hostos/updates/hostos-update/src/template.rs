@@ -55,7 +55,7 @@ pub(crate) fn run(host: &Host, is_confirmed: bool) -> Result<String> {
         is_confirmed,
         "this machine will lose its name, ids and ssh host key, and power off; add --yes to confirm"
     );
-    // This settles the slot, so that copies boot the running release.
+    // The empty request marks the running slot as good and ends any trial, so that copies boot the running release.
     wipe::request(host, |_| Ok(()))?;
     let request = host.path(paths::TEMPLATE_REQUEST);
     replace(&request, files.join("\n").as_bytes())?;

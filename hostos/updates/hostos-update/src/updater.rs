@@ -145,7 +145,7 @@ impl<'a> Updater<'a> {
     }
 
     fn record_rollback(&mut self, state: &BootState) -> Result<()> {
-        // Without a pending update, a power cut came between recording this rollback and ending the trial.
+        // If no update is pending, this rollback is already recorded, but the power failed before the trial was ended.
         let Some(release) = self.pending() else { return self.keep() };
         if self.disk.verify(self.boot.slot.other()).is_err() {
             return self.record_damage();
@@ -251,7 +251,7 @@ impl<'a> Updater<'a> {
         if found.ok().map(|release| release.id()) != self.pending() {
             return self.record_damage().map(|()| Phase::Steady);
         }
-        // Mostly there is none.
+        // The file usually does not exist.
         let _ = fs::remove_file(self.host.state_file(paths::TRIAL_FAILURE));
         self.change(|record| record.baseline = baseline)?;
         replace(&self.host.path(ARMED), b"")?;

@@ -53,7 +53,7 @@ pub(crate) fn request(
     let _lock = updater::lock(host)?;
     let write = || {
         let mut disk = BootDisk::open(Device::open(&host.path(paths::BOOT_DISK))?)?;
-        // The release in the other slot may not know such requests.
+        // Boot the running slot next, because the release in the other slot may not support wipe requests.
         disk.change_state(|state| {
             state.good = boot.slot;
             state.trial = None;

@@ -55,7 +55,7 @@ pub async fn fetch_if(
     let signature = fetch_small(&client, &file_url(url, SIGNATURE_FILE)).await?;
     let not_a_release = |reason: String| ReleaseError::NotARelease { url: base.to_owned(), reason };
     if !key.signed(&bytes, &String::from_utf8_lossy(&signature)) {
-        // A page of some proxy deserves a plainer word than a wrong signature.
+        // The response may be a proxy's web page, for which a signature error would be misleading.
         let looks_like_one = serde_json::from_slice::<serde_json::Value>(&bytes).is_ok();
         return Err(if looks_like_one {
             ReleaseError::Signature(base.to_owned())

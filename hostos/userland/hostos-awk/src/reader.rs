@@ -83,7 +83,7 @@ impl Reader {
                 find_nonempty(regex, buffer, self.start).map_err(io::Error::other)?
             }
         };
-        // One that reaches the end of the buffer may go on.
+        // A terminator that reaches the end of the buffer may continue in the next read.
         Ok(found.filter(|found| self.is_at_end || found.end < buffer.len()))
     }
 

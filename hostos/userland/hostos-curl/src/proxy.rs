@@ -76,7 +76,7 @@ impl ProxyOptions {
             "socks5" | "socks5h" => Mode::Socks { resolves_names: scheme == "socks5h" },
             _ => return Err(TransferError::ProxyScheme(scheme)),
         };
-        // Under a scheme that it knows, the parser would drop `:80`.
+        // Use a dummy scheme, because for `http` the parser would drop `:80` as the default port.
         let mut parsed = Url::parse(&format!("proxy://{address}")).map_err(|_| TransferError::ProxySyntax)?;
         let usual_port = match scheme.as_str() {
             "https" => 443,

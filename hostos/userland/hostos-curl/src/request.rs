@@ -88,7 +88,7 @@ impl Request {
         }
         let default_type = request.headers.iter().find(|(name, _)| name == "Content-Type").cloned();
         request.add_headers(options, url)?;
-        // A type of the user's needs the form's boundary too.
+        // A content type that the user supplied needs the form's boundary too.
         if let Some(parameter) =
             default_type.as_ref().and_then(|(_, value)| value.find(';').map(|at| &value[at..]))
         {

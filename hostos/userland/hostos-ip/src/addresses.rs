@@ -224,7 +224,7 @@ impl Address {
         let mut words: Vec<&'static str> =
             names.into_iter().filter(|(flag, _)| self.flags.contains(*flag)).map(|(_, name)| name).collect();
         if !self.flags.contains(AddressFlags::Permanent) {
-            // It stands where the flag would.
+            // `dynamic` has no flag of its own, so insert it at its position in iproute2's order.
             let at = names.iter().take(7).filter(|(flag, _)| self.flags.contains(*flag)).count();
             words.insert(at.min(words.len()), "dynamic");
         }

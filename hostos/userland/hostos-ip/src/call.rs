@@ -103,7 +103,7 @@ impl Call {
                 "o" | "oneline" => one_line = true,
                 "br" | "brief" => brief = true,
                 "j" | "json" => json = true,
-                // Neither colours nor pretty JSON say more.
+                // These options only affect presentation, and are ignored.
                 "c" | "color" | "color=never" | "color=auto" | "p" | "pretty" | "N" | "Numeric" => {}
                 other => return Err(usage(&format!("Option \"-{other}\" is unknown, try \"ip -help\"."))),
             }

@@ -62,7 +62,7 @@ fn report(command: impl Future<Output = Result<String, IpError>>) -> ExitCode {
     match runtime.map_err(IpError::Netlink).and_then(|runtime| runtime.block_on(command)) {
         Ok(text) => {
             use std::io::Write as _;
-            // The reader may have seen enough.
+            // The reader may have closed the pipe early.
             let _ = std::io::stdout().write_all(text.as_bytes());
             ExitCode::SUCCESS
         }

@@ -167,7 +167,7 @@ impl Link {
     /// Returns the displayed name: `eth0`, or `eth0@if5` for one end of a pair.
     fn full_name(&self, links: &[Link]) -> String {
         match self.peer {
-            // Its own number there is a link that has no peer.
+            // A link has no peer if the peer's index is absent, or is the link's own index in the same namespace.
             None => self.name.clone(),
             Some(0) => format!("{}@NONE", self.name),
             Some(index) if self.peer_namespace.is_some() => format!("{}@if{index}", self.name),

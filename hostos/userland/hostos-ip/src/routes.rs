@@ -92,7 +92,7 @@ async fn all(handle: &Handle, family: Family) -> Result<Vec<RouteMessage>, IpErr
         Family::Four => RouteMessageBuilder::<Ipv4Addr>::new().build(),
         Family::Six => RouteMessageBuilder::<Ipv6Addr>::new().build(),
     };
-    // The builder's defaults are for new routes; a question must leave them open.
+    // The builder's defaults are for new routes. A query must leave those fields unspecified.
     request.header = RouteHeader { address_family: request.header.address_family, ..RouteHeader::default() };
     handle.route().get(request).execute().try_collect().await.map_err(IpError::Kernel)
 }
@@ -143,7 +143,7 @@ fn read(message: &RouteMessage, links: &[Link], call: &Call) -> Route {
     let mut route = Route {
         kind: kind(header.kind),
         dst: "default".to_owned(),
-        // What an administrator set by hand is not worth a word.
+        // The protocol `boot`, which marks routes that were added by hand, is not shown.
         protocol: (call.get.is_none() && header.protocol != RouteProtocol::Boot)
             .then(|| protocol(header.protocol)),
         scope: (v4 && call.get.is_none()).then(|| scope(header.scope)).flatten(),

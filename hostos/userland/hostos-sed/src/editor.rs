@@ -136,7 +136,7 @@ impl<'a> Editor<'a> {
         let Some(last) = &command.last else { return self.matches(first, input) };
         let start = match (self.ranges[index], first) {
             (Range::Open(start), _) => start,
-            // Its line may have been passed by `n` or `d`.
+            // `n` or `d` may have skipped this command on the range's first line.
             (Range::NotStarted, Address::Line(line)) if number >= *line => number,
             (_, Address::Line(_)) => return Ok(false),
             _ if self.matches(first, input)? => number,

@@ -28,7 +28,7 @@ pub(crate) struct Descriptors {
 pub(crate) fn private_copy(original: RawFd) -> io::Result<RawFd> {
     fd::private_copy(original, FIRST_PRIVATE)
         .or_else(|_| fd::private_copy(original, FIRST_FREE))
-        // A low `ulimit -n` leaves only the script's numbers.
+        // With a low `ulimit -n`, only the descriptors that are reserved for scripts are available.
         .or_else(|_| fd::private_copy(original, 3))
 }
 

@@ -24,7 +24,7 @@ const KEYWORDS: &[(&str, &str)] = &[
     ("stricthostkeychecking", "yes no off ask accept-new"),
     ("user", ""),
     ("userknownhostsfile", ""),
-    // These describe what happens anyway.
+    // These options are accepted with the values that match the client's fixed behaviour.
     ("checkhostip", "no"),
     ("controlmaster", "no"),
     ("controlpath", "none"),

@@ -37,12 +37,12 @@ pub(crate) async fn run(call: &Call, settings: Arc<Settings>) -> Result<u8> {
     } else {
         channel.exec(true, call.command.join(" ")).await?;
     }
-    // A task of its own: while it waits for the server to take more, output must flow.
+    // Input is copied in a separate task, so that output keeps flowing while a write waits for the server.
     let mut writer = channel.make_writer();
     let reads_input = !call.no_input;
     tasks.spawn(async move {
         if reads_input {
-            // A command may end without reading all of it.
+            // A command may end without reading all of its input.
             let _ = io::copy_buf(&mut BufReader::with_capacity(256 << 10, io::stdin()), &mut writer).await;
         }
         Ok(writer.shutdown().await?)

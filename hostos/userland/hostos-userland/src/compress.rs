@@ -192,7 +192,7 @@ fn with_levels(args: Vec<OsString>) -> Vec<OsString> {
         has_ended |= word == "--";
         let letters =
             if has_ended { "" } else { word.to_str().and_then(|word| word.strip_prefix('-')).unwrap_or("") };
-        // Behind these comes a value.
+        // Stop at a long option, or at `-T` or `-o`, whose values may contain digits.
         let (flags, rest) = letters.split_at(letters.find(['-', 'T', 'o']).unwrap_or(letters.len()));
         let (level, flags): (String, String) = flags.chars().partition(char::is_ascii_digit);
         if level.is_empty() {

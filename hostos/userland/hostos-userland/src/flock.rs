@@ -75,8 +75,8 @@ pub(crate) fn run(args: Vec<OsString>) -> ExitCode {
         return ExitCode::from(code);
     }
     if !call.close {
-        // The command, and what it leaves behind, keep the lock as long as they live.
-        // Losing the flag can only fail for a descriptor that is not open.
+        // Clear close-on-exec, so that the command and its descendants hold the lock for as long as they run. The call
+        // can fail only for a descriptor that is not open.
         let _ = nix::fcntl::fcntl(&file, nix::fcntl::FcntlArg::F_SETFD(nix::fcntl::FdFlag::empty()));
     }
     match Command::new(&command[0]).args(&command[1..]).status() {
@@ -128,7 +128,7 @@ mod tests {
         let call = Call::try_parse_from(["flock"].iter().chain(words)).expect("it parses");
         let file = open(&call.lock).expect("it opens");
         let code = lock(file.as_raw_fd(), &call);
-        // The lock is given back with the file.
+        // Closing the file releases the lock.
         drop(file);
         code
     }

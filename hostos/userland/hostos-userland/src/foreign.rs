@@ -110,7 +110,7 @@ fn prepare(messages: &str) {
     system::complete_time_zone();
     uucore::panic::preserve_inherited_sigpipe();
     uucore::panic::mute_sigpipe_panic();
-    // Without its messages a program still works, it only explains itself badly.
+    // Without its message catalogue a program still works, but its messages are less helpful.
     let _ = setup_localization(messages);
 }
 
@@ -130,7 +130,7 @@ fn df(args: Vec<OsString>) -> ExitCode {
         has_ended |= word == "--";
         let letters =
             if has_ended { "" } else { word.to_str().and_then(|word| word.strip_prefix('-')).unwrap_or("") };
-        // Behind these comes a value.
+        // Stop at a long option, or at `-B`, `-t` or `-x`, whose values may contain an `m`.
         let (flags, rest) = letters.split_at(letters.find(['-', 'B', 't', 'x']).unwrap_or(letters.len()));
         match format!("-{}{rest}", flags.replace('m', "")) {
             _ if !flags.contains('m') => vec![word],

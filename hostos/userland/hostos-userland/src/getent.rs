@@ -49,7 +49,7 @@ pub(crate) fn run(args: Vec<OsString>) -> ExitCode {
 }
 
 fn host(key: &str) -> Option<String> {
-    // Names of addresses are looked for in the file only.
+    // Reverse lookups use only /etc/hosts.
     if let Ok(address) = key.parse::<IpAddr>() {
         let text = fs::read_to_string("/etc/hosts").unwrap_or_default();
         let names = text.lines().find_map(|line| {
@@ -59,7 +59,7 @@ fn host(key: &str) -> Option<String> {
         return names.map(|names| format!("{key:<15} {names}"));
     }
     let found = hostos_names::lookup(key, Instant::now() + LOOKUP_LIMIT).ok()?;
-    // One family at a time, the newer first.
+    // Show only one address family, preferring IPv6.
     let newer = found.iter().any(IpAddr::is_ipv6);
     let lines = found.iter().filter(|address| address.is_ipv6() == newer);
     Some(lines.map(|address| format!("{:<15} {key}", address.to_string())).collect::<Vec<_>>().join("\n"))

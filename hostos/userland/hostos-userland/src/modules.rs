@@ -83,7 +83,7 @@ pub(crate) fn modprobe(args: Vec<OsString>) -> ExitCode {
 fn one(call: &Call, tree: &Tree, word: &str, parameters: &str) -> Result<(), String> {
     let mut found = tree.resolve(word);
     if found.is_empty() {
-        // Those that mount the root came with the initramfs, and have no file here.
+        // The modules needed to mount the root filesystem were loaded from the initramfs, and have no file here.
         if tree.built_in.lines().any(|file| is_file_of(file, word)) || is_loaded(word) {
             return match call.first_time || call.remove {
                 true => Err(format!("FATAL: Module {word} is builtin.")),
@@ -106,7 +106,7 @@ fn one(call: &Call, tree: &Tree, word: &str, parameters: &str) -> Result<(), Str
 fn insert(call: &Call, tree: &Tree, name: &str, parameters: &str) -> Result<(), String> {
     let files = tree.files(name);
     let Some((own, needed)) = files.split_first() else { return Ok(()) };
-    // depmod writes the first to be loaded at the end.
+    // depmod lists dependencies in reverse load order.
     for (file, given) in needed.iter().rev().map(|file| (file, "")).chain([(own, parameters)]) {
         let path = tree.base.join(file);
         let parameters = tree.parameters(file, given);

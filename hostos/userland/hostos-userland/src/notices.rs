@@ -151,7 +151,7 @@ pub(crate) fn cat(args: Vec<OsString>) -> ExitCode {
     let tag =
         tag.unwrap_or_else(|| command.first().map_or("cat".into(), |word| word.to_string_lossy().into()));
     let log = |line: &str| {
-        // Without a journal the line is at least not lost.
+        // If the journal is unavailable, the line goes to standard error so that it is not lost.
         let sent = UnixDatagram::unbound()
             .and_then(|socket| socket.send_to(format!("<{number}>{tag}: {line}").as_bytes(), LOG));
         if sent.is_err() {

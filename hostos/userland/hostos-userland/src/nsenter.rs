@@ -64,7 +64,7 @@ pub(crate) fn run(args: Vec<OsString>) -> ExitCode {
         call.command.split_first().map_or((&shell, &[][..]), |(program, words)| (program, words));
     let mut command = Command::new(program);
     command.args(words);
-    // Only children are in another namespace of processes.
+    // Entering a PID namespace affects only child processes, so the command must then run as a child.
     let error = if call.all || call.pid.is_some() {
         match command.status() {
             Ok(status) => return ExitCode::from(crate::exit_code(status)),
@@ -99,7 +99,7 @@ fn enter(call: &Call) -> Result<(), String> {
         };
         files.push((open(path)?, name, kind));
     }
-    // All are opened before the first is entered: then /proc may be another one.
+    // Open everything before entering any namespace, because /proc may be a different mount afterwards.
     let root = call.root.then(|| of_target("root").and_then(open)).transpose()?;
     let directory = call.wd.then(|| of_target("cwd").and_then(open)).transpose()?;
     for (file, name, kind) in files {

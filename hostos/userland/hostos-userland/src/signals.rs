@@ -33,7 +33,8 @@ pub(crate) fn timeout(args: std::vec::IntoIter<OsString>) -> i32 {
         return code;
     }
     if !matches.get_flag(uu_timeout::options::FOREGROUND) {
-        // As with GNU's, this process ends too. The call fails only if it leads no group.
+        // As in GNU timeout, the signal kills this process too. The call fails only if this process is not a group
+        // leader.
         let _ = killpg(nix::unistd::getpid(), Signal::SIGKILL);
     }
     128 + libc::SIGKILL

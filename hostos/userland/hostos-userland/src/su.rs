@@ -103,7 +103,7 @@ pub(crate) fn run(args: Vec<OsString>) -> ExitCode {
         let term = std::env::var_os("TERM");
         command.env_clear().envs(term.map(|term| ("TERM", term)));
         command.env("PATH", "/opt/bin:/usr/local/bin:/usr/bin");
-        // One that is not there is no reason to stay out.
+        // A missing home directory does not prevent the login.
         let _ = std::env::set_current_dir(&user.home).or_else(|_| std::env::set_current_dir("/"));
     }
     if !call.preserve_environment && call.user.is_none() {

@@ -61,7 +61,7 @@ pub(crate) fn run(args: Vec<OsString>) -> ExitCode {
         }
     };
     if call.command.is_empty() && !call.list {
-        // `sudo -v` and the like: nothing is requested here.
+        // Calls such as `sudo -v` have no command, so there is nothing to do.
         return ExitCode::SUCCESS;
     }
     if nix::unistd::geteuid().is_root() && !call.list {
@@ -86,7 +86,7 @@ fn execute(call: &Call) -> ExitCode {
     let mut command = Command::new(&words[0]);
     command.args(&words[1..]);
     let name = call.user.as_deref().unwrap_or("root");
-    // `#500` is a number, as in the original.
+    // `#500` is a numeric user ID, as in the original sudo.
     let user = accounts::user(name.trim_start_matches('#'));
     if call.login
         && let Some(user) = &user

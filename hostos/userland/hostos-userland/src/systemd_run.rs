@@ -197,7 +197,7 @@ fn submit(client: &mut Client, unit: &str, text: &str) -> Result<()> {
 }
 
 fn remove(client: &mut Client, unit: &str) {
-    // Left behind, it is only a file below /run.
+    // Errors are ignored, because a leftover unit is only a file below /run.
     let _ = client.call(Method::ResetFailed { units: vec![unit.to_owned()] });
     let _ = client.remove(unit);
 }
@@ -245,7 +245,7 @@ fn run_to_the_end(call: &Call, client: &mut Client, unit: &str, text: &str) -> R
     if call.collect || now.active == "inactive" {
         remove(client, unit);
     } else {
-        // From now on `reset-failed` removes it.
+        // Mark the failed unit as transient, so that `reset-failed` removes it.
         let _ = client.submit(unit, &format!("{HEADER}{text}[Unit]\n{TRANSIENT_KEY}=inactive\n"));
     }
     Ok(match now.result.as_str() {

@@ -84,7 +84,7 @@ pub(crate) fn run(args: Vec<OsString>) -> ExitCode {
                 nix::sys::prctl::set_pdeathsig(Signal::SIGKILL)?;
             }
             if call.mount_proc {
-                // Or the new one would cover /proc in the namespaces that share it.
+                // Make /proc private first. Otherwise the new mount would propagate to the namespaces that share /proc.
                 mount(
                     None::<&str>,
                     "/proc",

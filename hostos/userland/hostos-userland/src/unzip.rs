@@ -151,7 +151,7 @@ impl Call {
             if !parts.is_empty()
                 && let Some(mode) = mode
             {
-                // Its members are still to be written.
+                // The owner keeps full access, because the directory's contents have yet to be extracted.
                 fs::set_permissions(&path, Permissions::from_mode(mode | 0o700))?;
             }
             return Ok(0);

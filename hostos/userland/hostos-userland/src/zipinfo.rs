@@ -52,7 +52,7 @@ pub(crate) fn run(args: Vec<OsString>) -> ExitCode {
                 (_, true) => ('l', 0o777),
                 _ => ('-', 0o644),
             };
-            // The mode that `unzip` gives it, whichever system wrote the archive.
+            // Show the mode that `unzip` would give the file, whichever system wrote the archive.
             let mode =
                 crate::permissions(member.unix_mode().filter(|it| it & 0o777 != 0).unwrap_or(usual_mode));
             let (major, minor) = member.version_made_by();

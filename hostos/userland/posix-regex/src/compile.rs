@@ -104,7 +104,8 @@ impl Program {
     }
 
     fn add_repeated(&mut self, node: &Node, (min, max): Count, work: &mut usize) -> Result<(), PatternError> {
-        // A loop's first round is the last that is required. After it, `(a*)+` must not take an empty one.
+        // The loop's first iteration serves as the last required repetition. After that iteration, `(a*)+` must not add
+        // an empty iteration.
         let is_loop = max.is_none() && !matches!(node, Node::Char(_) | Node::Set(_));
         (usize::from(is_loop)..min).try_for_each(|_| self.add(node, work))?;
         let mut forks = Vec::new();

@@ -65,7 +65,8 @@ impl Parser<'_> {
             while !matches!(node, Node::Anchor(_))
                 && let Some(count) = self.repetition()?
             {
-                // `a**` is `(a*)*`. Each further one would deepen the tree without a limit.
+                // `a**` means `(a*)*`. Stacked repetitions are merged or limited, because each would add a level to the
+                // tree.
                 node = match node {
                     Node::Repeat(inner, (min @ (0 | 1), None)) if count.0 <= 1 && count.1 != Some(0) => {
                         Node::Repeat(inner, (min * count.0, None))

@@ -103,7 +103,8 @@ struct Search<'a> {
 impl Search<'_> {
     fn start_at(&mut self, start: usize) -> Result<(), SearchError> {
         let scratch = &mut *self.scratch;
-        // What failed from an earlier start fails again, so the bits are kept until half of them are behind us.
+        // A state that failed from an earlier start would fail again. The `visited` bits are therefore kept until half
+        // of them describe positions before `start`.
         if (start - scratch.base) * self.program.choices >= scratch.visited.len() * 32 {
             scratch.visited.clear();
             scratch.base = start;

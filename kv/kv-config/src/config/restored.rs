@@ -34,7 +34,8 @@ impl Config {
         let path = Restored::member(&dir);
         let text = match std::fs::read_to_string(&path) {
             Ok(text) => text,
-            // Otherwise the restore was interrupted, and the member would start empty.
+            // With neither a backup nor an existing member, the restore was interrupted. That is an error, because the
+            // member would start empty.
             Err(_) if kv_offline::backup_file(&dir).exists() || role::is_member(&self.data_dir) => {
                 return Ok(false);
             }

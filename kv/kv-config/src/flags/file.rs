@@ -83,7 +83,7 @@ fn add_block(settings: &mut Vec<Setting>, prefix: &str, block: &str, entries: &H
 
 fn add(settings: &mut Vec<Setting>, key: String, value: &Yaml) -> Result<(), String> {
     let one = |value: &Yaml| match value {
-        // Helm writes large numbers so.
+        // Helm writes large numbers in exponent notation.
         Yaml::Real(text) if text.contains("e+") => {
             Some(format!("{}{}", value.as_f64()?, if is_duration(&key) { "ns" } else { "" }))
         }

@@ -33,12 +33,12 @@ impl Watching {
         if key == self.path {
             return true;
         }
-        // A directory that goes takes the watched node along.
+        // Deleting a directory also deletes the watched node below it.
         if change.is_deletion() && under(&self.path, key).is_some() {
             return true;
         }
         let hidden = |rest: &str| rest.split('/').any(|part| part.starts_with('_'));
-        // Hidden nodes show in history only, as in etcd.
+        // As in etcd, changes to hidden nodes are reported only if they happened before the watch began.
         self.recursive
             && under(key, &self.path).is_some_and(|rest| !hidden(&rest) || change.revision() <= self.since)
     }

@@ -169,7 +169,7 @@ impl Node {
     pub(crate) fn shown(&self, now_ms: i64) -> NodeJson {
         let is_root = self.path == "/";
         let expires = self.expires_ms != 0;
-        // Seconds begun count whole; none left is not reported.
+        // The TTL is rounded up to whole seconds, and is omitted once it has run out.
         let left = self.expires_ms.saturating_sub(now_ms).saturating_add(999).div_euclid(1000);
         NodeJson {
             key: if is_root { String::new() } else { self.path.clone() },

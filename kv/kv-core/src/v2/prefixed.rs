@@ -99,7 +99,8 @@ impl Prefixed {
         let mut reading = Reading::new(self, view);
         let mut path = clean(&request.path);
         if request.action() == Action::CreateInOrder {
-            // Names follow the order of the changes only if no other comes in between.
+            // Generated names are in order only if no other change intervenes, so make the plan depend on the action
+            // key.
             reading.pair(&self.action_key())?;
             path = clean(&format!("{path}/{:020}", view.revision()));
         }
@@ -138,7 +139,8 @@ impl Prefixed {
         let action = action.map(|(_, pair)| String::from_utf8_lossy(&pair.value));
         let mut nodes: Vec<_> = pairs.filter_map(|(change, pair)| Some((change, self.node(pair)?))).collect();
         if action.is_some() {
-            // One request: the parents that it made and the children that it took along are no events.
+            // A v2 request yields one event. Parents that it created and children that it deleted get no events of
+            // their own.
             nodes.sort_by_key(|(change, node)| {
                 node.path.len() as i64 * if change.is_deletion() { 1 } else { -1 }
             });

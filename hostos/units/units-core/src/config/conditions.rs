@@ -67,7 +67,7 @@ impl Condition {
             };
             let Some((_, kind)) = KINDS.iter().find(|(known, _)| *known == name) else { continue };
             if assignment.value.is_empty() {
-                // An empty one forgets all conditions (or asserts), of every kind.
+                // An empty value resets all conditions (or asserts), of every kind.
                 found.retain(|condition| condition.assert != assert);
                 continue;
             }

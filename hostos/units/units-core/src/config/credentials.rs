@@ -22,7 +22,7 @@ impl Credentials {
                     found.files.retain(|(known, _)| known != name);
                     found.files.push((name.to_owned(), path.into()));
                 }
-                // Without a path it would come from the machine's own credentials, of which there are none.
+                // A credential without a path would be inherited from the machine, which has no credentials.
                 None if valid(&value) => {}
                 _ => section.warn("LoadCredential", &value),
             }

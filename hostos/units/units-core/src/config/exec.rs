@@ -357,7 +357,7 @@ fn limit(resource: u32, text: &str) -> Option<u64> {
         _ if text == "infinity" => Some(libc::RLIM_INFINITY),
         libc::RLIMIT_CPU => micros(Duration::from_secs(1)).map(|micros| micros.div_ceil(1_000_000)),
         libc::RLIMIT_RTTIME => micros(Duration::from_micros(1)),
-        // Of a nice level, or as the kernel counts: 1 for level 19, 40 for -20.
+        // A value with a sign is a nice level. Any other value uses the kernel's scale: 1 for level 19, 40 for -20.
         libc::RLIMIT_NICE => match (text.strip_prefix('+'), text.strip_prefix('-')) {
             (Some(level), _) => signed(level).filter(|level| *level < 20).map(|level| 20 - level),
             (_, Some(level)) => signed(level).filter(|level| *level <= 20).map(|level| 20 + level),

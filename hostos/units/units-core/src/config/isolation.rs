@@ -49,7 +49,7 @@ pub(crate) fn check(section: &Section<'_>) -> Result<(), String> {
         lacking.extend(private_network.then_some("PrivateNetwork"));
         lacking.extend(joins_network.then_some("NetworkNamespacePath"));
     } else if private_network && !joins_network {
-        // No address but its own is within reach.
+        // A service with a private network can reach only its own addresses, so this key is not needed.
         lacking.retain(|key| *key != "IPAddressDeny");
     }
     if let Some(key) = lacking.first() {

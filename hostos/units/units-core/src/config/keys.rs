@@ -270,7 +270,8 @@ mod tests {
                 let condition = key.strip_prefix("Condition").or_else(|| key.strip_prefix("Assert"));
                 let read = match condition {
                     Some(kind) => conditions.contains(&format!("    {kind},\n")),
-                    // The directories' modes are read by the name of the directory.
+                    // The code derives a key such as `StateDirectoryMode` from `StateDirectory`, so search for the
+                    // shorter name.
                     None => {
                         let key = key.strip_suffix("DirectoryMode").map_or(key.to_owned(), |kind| {
                             if kind.is_empty() { key.to_owned() } else { format!("{kind}Directory") }

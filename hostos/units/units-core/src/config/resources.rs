@@ -57,7 +57,7 @@ fn settings(section: &Section<'_>) -> Vec<Setting> {
         "idle" => Some(("cpu.idle", "1".to_owned())),
         _ => weight(text).map(|value| ("cpu.weight", value)),
     }));
-    // The keys of cgroup v1, of which 1024 and 500 are the usual shares.
+    // `CPUShares=` and `BlockIOWeight=` are the keys of cgroup v1. Their defaults are 1024 and 500.
     if !names("CPUWeight") {
         let shares = section.parsed("CPUShares", |text| legacy_weight(text, 2..=262_144, 1024));
         settings.extend(shares.map(|value| ("cpu.weight", value)));

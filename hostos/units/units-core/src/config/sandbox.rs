@@ -143,7 +143,7 @@ impl Sandbox {
 pub(super) fn paths<const N: usize>(section: &Section<'_>, keys: [&str; N]) -> Vec<(String, bool)> {
     let path = |word: &str| {
         let (path, missing) = optional(word);
-        // `+` means below RootDirectory=, which is where all paths are here.
+        // `+` makes a path relative to `RootDirectory=`. All paths are treated that way here, so the prefix is dropped.
         let path = path.strip_prefix('+').map_or(path.clone(), str::to_owned);
         path.starts_with('/').then_some((path, missing))
     };

@@ -55,7 +55,7 @@ impl TimerConfig {
             };
             let value = section.expand(&assignment.value);
             match base {
-                // An empty one resets all kinds.
+                // An empty value resets the triggers of every kind.
                 _ if value.is_empty() => {
                     calendars.clear();
                     spans.clear();
@@ -242,7 +242,7 @@ impl SocketConfig {
             let found = match assignment.key.as_str() {
                 "ListenStream" => address(&value).map(Listen::Stream),
                 "ListenDatagram" => address(&value).map(Listen::Datagram),
-                // Only sockets of this machine have this type.
+                // Only Unix sockets have this type.
                 "ListenSequentialPacket" => address(&value)
                     .filter(|address| matches!(address, Address::Path(_) | Address::Abstract(_)))
                     .map(Listen::SequentialPacket),

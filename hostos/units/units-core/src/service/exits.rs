@@ -189,7 +189,7 @@ impl<H: Host> Units<H> {
         let well = result == ServiceResult::Success;
         match self.service(id).state {
             Condition if well => self.enter_start_pre(id),
-            // 1 to 254: not now. 255 and signals: broken.
+            // Exit codes 1 to 254 skip the start. Code 255 and signals are failures.
             Condition if matches!(exit, Exit::Code(code) if code < 255) => {
                 self.enter_signal(id, StopSigterm, ServiceResult::SkipCondition);
             }
@@ -216,7 +216,7 @@ impl<H: Host> Units<H> {
         };
         let service = self.service(id);
         if service.main_pid.is_some() || service.control_pid.is_some() {
-            // Its exit has not been reaped yet, and will be; a foreign's never will.
+            // Wait until the process is reaped, unless only a foreign main process is left: that is never reaped here.
             if !(service.main_is_foreign && service.control_pid.is_none()) {
                 return;
             }

@@ -17,7 +17,7 @@ impl<H: Host> Units<H> {
             if self.read_pid_file(id) {
                 return self.enter_start_post(id);
             }
-            // It may be written a moment later.
+            // The daemon may write its PID file a moment later.
             return self.retry_pid_file(id);
         }
         if self.service(id).config.guess_main_pid {

@@ -134,7 +134,8 @@ impl<H: Host> Units<H> {
                 return round > 0;
             }
             if signals[0] == libc::SIGKILL {
-                // Reaches processes that fork meanwhile; kernels before 5.14 rely on the rounds.
+                // This also kills processes that are forked meanwhile. On kernels before 5.14, later rounds of the loop
+                // catch them.
                 self.host.perform(Effect::KillCgroup(&path));
             }
             for pid in &fresh {

@@ -46,7 +46,7 @@ impl<F: FnMut(MemoryDisk)> Medium for Cutting<F> {
     }
 
     fn sync(&mut self) -> io::Result<()> {
-        // Each write as the only one that arrived, and as the only one that was lost.
+        // Test two cases for each unsynced write: only this write reached the disk, and only this write was lost.
         for (chosen, arrives) in (0..self.unsynced.len()).flat_map(|index| [(index, true), (index, false)]) {
             let mut disk = self.durable.clone();
             for (index, (offset, bytes)) in self.unsynced.iter().enumerate() {

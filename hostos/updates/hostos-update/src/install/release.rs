@@ -48,7 +48,8 @@ fn mount_medium(host: &Host, label: &str) -> Result<String> {
     })?;
     let target = host.path(MEDIUM);
     fs::create_dir_all(&target)?;
-    // Only after an earlier attempt is anything mounted, and that medium may have been unplugged since.
+    // An earlier attempt may have left a medium mounted, which may have been unplugged since. Otherwise this call fails
+    // harmlessly.
     let _ = umount2(&target, MntFlags::MNT_DETACH);
     let flags = MsFlags::MS_RDONLY | MsFlags::MS_NODEV | MsFlags::MS_NOSUID;
     mount(Some(&device), &target, Some("iso9660"), flags, None::<&str>)

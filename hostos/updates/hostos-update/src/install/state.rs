@@ -61,7 +61,7 @@ fn copy_node(source: &Path, target: &Path, metadata: &fs::Metadata) -> Result<()
         SFlag::S_IFDIR => fs::create_dir(target)?,
         SFlag::S_IFREG => drop(fs::copy(source, target)?),
         SFlag::S_IFLNK => symlink(fs::read_link(source)?, target)?,
-        // Among them the character devices by which the overlay of /etc records removed files.
+        // This includes whiteouts: the character devices that mark removed files in the overlay of /etc.
         kind => mknod(target, kind, Mode::empty(), metadata.rdev())?,
     }
     lchown(target, Some(metadata.uid()), Some(metadata.gid()))?;

@@ -134,7 +134,7 @@ fn a_wipe_is_requested_only_with_consent_and_a_valid_config() {
     assert_eq!(machine.disk().requested_wipe().unwrap(), Some(Wipe::Reset));
     assert!(config_of(&machine.disk()).contains("HOSTKEY"));
 
-    // After a power cut in the middle of an erasure, the disk boots and goes on.
+    // After a power cut in the middle of an erasure, the disk boots and resumes the erasure.
     wipe::erase(&machine.host, true).unwrap();
     machine.disk().erase_data(|_| {}).unwrap();
     machine.disk().verify(Slot::A).unwrap();

@@ -92,7 +92,8 @@ impl<'a> Interpreter<'a> {
             let mut head = self.text(&parts[0])?;
             let tail = self.concatenate(&parts[1..])?;
             let place = self.place(target)?;
-            // If the target holds the head, this leaves it one owner, and it grows without being copied.
+            // In `s = s x`, clearing the target makes `head` the string's only owner, so appending does not copy the
+            // string.
             match place {
                 Place::Variable(Variable::Global(index)) if index < SPECIAL.len() => {}
                 _ => self.store(&place, Value::Unset)?,

@@ -217,7 +217,7 @@ impl Parser<'_> {
                     if self.eat("<") { Source::File(Box::new(self.binary(SUM)?)) } else { Source::Main };
                 Expression::Getline(source, target)
             }
-            // Behind a `$`.
+            // A unary operator directly after `$`.
             _ => signed(symbol, self.binary(POWER)?),
         })
     }

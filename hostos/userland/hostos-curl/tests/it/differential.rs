@@ -165,7 +165,7 @@ fn call(program: &str, server: &Server, words: &str) -> Outcome {
         .replace("$Q", &server.silent_port.to_string())
         .replace("$D", &server.dir.path().display().to_string())
         .replace("$O", &own.path().display().to_string());
-    // The pieces of one call are separated by blanks; a word with one is written with `~`.
+    // Arguments are separated by spaces, and `~` stands for a space inside an argument.
     let mut args = replaced.split(' ').map(|word| word.replace('~', " ")).peekable();
     let variables: Vec<_> =
         std::iter::from_fn(|| args.next_if(|it| it.to_lowercase().contains("_proxy="))).collect();
@@ -203,7 +203,8 @@ fn comparable(request: &str) -> String {
     let mut headers: Vec<_> = lines
         .filter_map(|line| line.split_once(':'))
         .map(|(name, value)| format!("{}: {}", name.to_ascii_lowercase(), value.trim()))
-        // The user agent; and that curl expects 100 Continue before it sends a file, which ours does not.
+        // Ignore known differences: the user agent, and `Expect: 100-continue`, which only the real curl sends for a
+        // file.
         .filter(|line| !line.starts_with("user-agent: curl/") && !line.starts_with("expect: "))
         .filter(|line| !line.starts_with("proxy-connection: "))
         .filter(|line| boundary.is_none() || !line.starts_with("content-length: "))

@@ -123,7 +123,7 @@ fn serve(mut stream: impl Read + Write, port: u16, log: &Mutex<Vec<String>>, hit
             std::thread::sleep(Duration::from_secs(3));
             ok("late\n")
         }
-        // Every other time.
+        // Every second request fails.
         "/flaky" if hits.fetch_add(1, Ordering::SeqCst).is_multiple_of(2) => {
             "HTTP/1.1 503 Service Unavailable\r\nContent-Length: 5\r\n\r\nbusy\n".into()
         }

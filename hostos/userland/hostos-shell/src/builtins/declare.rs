@@ -112,7 +112,7 @@ impl Declaration<'_> {
     fn apply(&self, shell: &mut Shell) -> Result<()> {
         let refers_to_itself = self.flags.has(b'n') && self.value == Some(self.target.name.as_bytes());
         if refers_to_itself && shell.state.variables.is_in_function() {
-            // The caller's variable has this name too, so without a local one it is reached directly.
+            // Create no local variable, so that the name refers directly to the caller's variable of the same name.
             shell.warn(&format!("warning: {}: circular name reference", self.target.name));
             return Ok(());
         }

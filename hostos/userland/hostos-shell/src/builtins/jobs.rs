@@ -34,8 +34,8 @@ pub(super) fn jobs(shell: &mut Shell, words: &[Bytes]) -> Outcome {
         Progress::Running => !flags.has(b's'),
         Progress::Stopped(_) => !flags.has(b'r'),
         _ if flags.last_of(b"rs").is_some() => false,
-        // A subshell cannot tell its parent what it has reported, so `$(jobs | wc -l)` would never go down.
-        // Of the finished jobs it lists only that of `$!`, as bash does.
+        // A subshell cannot tell its parent which finished jobs it has reported. If it listed them all, `$(jobs | wc
+        // -l)` would never decrease. As in bash, the only finished job that it lists is the job of `$!`.
         _ => !shell.jobs.is_inherited || job.pids.last() == shell.state.last_background.as_ref(),
     });
     if flags.has(b'p') {

@@ -103,7 +103,8 @@ pub(super) fn shift(shell: &mut Shell, words: &[Bytes]) -> Outcome {
 
 impl Shell {
     pub(crate) fn after_options_changed(&mut self) {
-        // Installers take a shell with BASH_VERSION and without this for one that was not started as `sh`.
+        // If `BASH_VERSION` is set and `POSIXLY_CORRECT` is not, installers assume that the shell was not started as
+        // `sh`.
         match (self.is_on(Flag::Posix), self.variable("POSIXLY_CORRECT")) {
             (true, None) => _ = self.state.variables.store("POSIXLY_CORRECT", "y"),
             (false, Some(_)) => self.state.variables.remove("POSIXLY_CORRECT"),

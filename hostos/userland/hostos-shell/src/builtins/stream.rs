@@ -81,7 +81,7 @@ impl Stream {
 impl Drop for Stream {
     fn drop(&mut self) {
         if self.used < self.buffer.len() {
-            // Some files of /proc cannot seek, and then there is no way to give the bytes back.
+            // Some files in /proc are not seekable, so the unused bytes cannot be left for the next reader.
             let _ = fd::seek_back(self.fd, self.buffer.len() - self.used);
         }
     }

@@ -120,7 +120,7 @@ impl Shell {
             )
             .into());
         }
-        // Any other command has the status of one inside it, which has been judged already.
+        // Other kinds take their status from an inner command, which has already been checked for failure.
         let has_own_status = matches!(
             command.kind,
             Kind::Simple { .. } | Kind::Subshell(_) | Kind::Arithmetic(_) | Kind::Test(_)

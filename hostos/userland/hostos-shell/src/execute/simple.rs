@@ -22,7 +22,7 @@ impl Shell {
         words: &[Word],
         turn: Turn,
     ) -> Outcome {
-        // A forked command has been announced by its parent.
+        // For a forked command, the parent has already called `announce`.
         if turn != Turn::Only && !self.announce(command)? {
             return Ok(0);
         }
@@ -43,7 +43,7 @@ impl Shell {
             Ok(None) if is_special => return self.fail_special(1),
             Ok(None) => return Ok(1),
             Err(Unwind::Error(error)) if error.is_fatal && matches!(target, Some(Target::Program)) => {
-                // Bash expands a program's redirections in the child, so only that ends.
+                // Bash expands a program's redirections in the child process, so the error does not end the shell.
                 self.warn(&error.message);
                 return Ok(error.status);
             }

@@ -58,7 +58,7 @@ impl Editor {
                 self.line.drop_text();
                 return Ok(UserInput::End);
             };
-            // What is typed at the end of a line that has room needs nothing drawn anew.
+            // A character typed at the end of the line is echoed without a redraw, if it fits.
             let only = self.echo(&key, prompt);
             let at_end = self.at_end();
             match self.line.press(key) {
@@ -67,7 +67,7 @@ impl Editor {
                     None => self.draw(prompt)?,
                 },
                 Outcome::Done => {
-                    // Whatever is printed next stands behind the whole line.
+                    // Move the cursor to the end, so that later output appears below the whole line.
                     if !at_end {
                         self.line.press(Key::End);
                         self.draw(prompt)?;
@@ -249,7 +249,7 @@ fn sequence(number: &str, last: u8) -> Key {
         ("", b'H') | ("1" | "7", b'~') => Key::Home,
         ("", b'F') | ("4" | "8", b'~') => Key::End,
         ("3", b'~') => Key::Delete,
-        // With Control: by words.
+        // With Control, the arrow keys move by words.
         ("1;5", b'C') => Key::Alt('f'),
         ("1;5", b'D') => Key::Alt('b'),
         _ => Key::Other,

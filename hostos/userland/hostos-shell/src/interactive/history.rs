@@ -84,7 +84,7 @@ impl Shell {
 
     pub(crate) fn load_history(&mut self) {
         if let Some(path) = self.state.variables.text("HISTFILE") {
-            // A new user has none.
+            // A new user has no history file.
             let _ = self.session.history.read(path, false);
         }
     }

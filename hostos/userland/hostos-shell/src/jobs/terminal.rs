@@ -13,7 +13,7 @@ use crate::sys::{fd, signal};
 const MAX_STOPS: usize = 16;
 
 pub(super) fn set_group(pid: Pid, group: Pid) {
-    // It fails for a child that has done this itself and started its program, and for the leader of a session.
+    // The call fails for a session leader, and for a child that has already set its own group and started its program.
     let _ = unistd::setpgid(unistd::Pid::from_raw(pid), unistd::Pid::from_raw(group));
 }
 
@@ -57,7 +57,8 @@ impl Shell {
     pub(crate) fn give_terminal(&self, group: Pid) {
         if let Some(terminal) = self.descriptors.terminal {
             let _blocked = signal::Blocked::all();
-            // It fails if the group has ended or the terminal is hung up, and then nothing needs it.
+            // The call fails if the group has ended or the terminal has hung up. In both cases the handover is not
+            // needed.
             let _ = fd::lend(terminal, |terminal| tcsetpgrp(terminal, unistd::Pid::from_raw(group)));
         }
     }

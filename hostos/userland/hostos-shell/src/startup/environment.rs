@@ -84,7 +84,7 @@ impl Shell {
             return self.foreign_environment.push([name, &value].join(&b'='));
         };
         match name {
-            // It would let the caller run commands in a script of root's that has `set -x`.
+            // An inherited `PS4` would let the caller run commands as root in a script that uses `set -x`.
             "PS4" if geteuid().is_root() => return,
             "POSIXLY_CORRECT" => self.state.options.set(Flag::Posix, true),
             "SHELLOPTS" | "BASHOPTS" if is_trusted => {

@@ -25,7 +25,7 @@ pub(crate) fn close(fd: RawFd) {
 }
 
 fn control(fd: RawFd, command: i32, argument: i32) -> io::Result<i32> {
-    // SAFETY: the commands of this file take a number, not a pointer.
+    // SAFETY: the `fcntl` commands that this module uses take a number, not a pointer.
     check(unsafe { libc::fcntl(fd, command, argument) })
 }
 
@@ -61,7 +61,7 @@ pub(crate) fn move_to(fd: RawFd, target: RawFd) -> io::Result<()> {
 /// Creates a pipe and returns its read and write ends. Neither end reuses a closed standard descriptor.
 pub(crate) fn pipe() -> io::Result<(RawFd, RawFd)> {
     let mut ends = [0; 2];
-    // SAFETY: the array has room for both.
+    // SAFETY: the array has room for both descriptors.
     check(unsafe { libc::pipe2(ends.as_mut_ptr(), libc::O_CLOEXEC) })?;
     for end in ends.iter_mut().filter(|end| **end < 3) {
         close(std::mem::replace(end, private_copy(*end, 3)?));
@@ -151,7 +151,7 @@ pub(crate) fn is_readable(fd: RawFd, within: Duration) -> io::Result<bool> {
 }
 
 fn poll(fd: RawFd, events: i16, milliseconds: i32) -> io::Result<bool> {
-    // SAFETY: it is one structure.
+    // SAFETY: the pointer is to one `pollfd`, and the count is 1.
     Ok(check(unsafe { libc::poll(&mut libc::pollfd { fd, events, revents: 0 }, 1, milliseconds) })? > 0)
 }
 
@@ -160,7 +160,7 @@ pub(crate) fn lend<T>(fd: RawFd, call: impl FnOnce(BorrowedFd<'_>) -> nix::Resul
     if fd < 0 {
         return Err(nix::Error::EBADF);
     }
-    // SAFETY: it is not -1, and the one thread cannot close it meanwhile.
+    // SAFETY: `fd` is not -1, and the shell has no other thread that could close it during the call.
     call(unsafe { BorrowedFd::borrow_raw(fd) })
 }
 

@@ -87,7 +87,7 @@ pub(crate) fn send(pid: Pid, signal: i32) -> io::Result<()> {
 /// Terminates this process with `signal`, so that the parent sees a death by that signal.
 pub(crate) fn die(signal: i32) -> ! {
     set_action(signal, Action::Default);
-    // If this fails, or PID 1 survives it, the status says the same.
+    // If sending fails, or the shell is PID 1 and survives, the exit status reports the signal instead.
     let _ = send(process::own_id(), signal);
     process::exit(128 + signal)
 }

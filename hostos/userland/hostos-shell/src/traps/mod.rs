@@ -90,7 +90,7 @@ impl Shell {
                 self.die(number);
             }
             if number == libc::SIGCHLD && self.traps.has(number) {
-                // The trap's own children must not start it again.
+                // Child processes of the trap must not trigger the trap again.
                 signal::take(number);
             }
         }

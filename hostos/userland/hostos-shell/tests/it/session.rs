@@ -142,17 +142,17 @@ fn a_terminal_edits_remembers_and_completes() {
     let mut terminal = Terminal::start();
     terminal.press("echo in$((40+2))side\r");
     terminal.shows("in42side");
-    // Up, to the start, and something before it.
+    // Recall the previous line, move to its start, and insert a command there.
     terminal.press("\x1b[A\x1b[H\x1b[3~E=x; e\r");
     terminal.press("echo second-$E\r");
     terminal.shows("second-x");
     terminal.press("\x12in$\r");
     terminal.press("echo wro\x17ri\x7fight\x1b[D\x1b[D\x05-end\r");
     terminal.shows("right-end");
-    // Completion: a program, then a file.
+    // Tab completes a file name.
     terminal.press("printf '%s\\n' /etc/passw\t\r");
     terminal.shows("/etc/passwd");
-    // More than one line, and more than the terminal is wide.
+    // A command of several lines, and then a line that is wider than the terminal.
     terminal.press("for i in 1 2; do\recho lo$i\rdone\r");
     terminal.shows("lo2");
     terminal.press(&format!("echo {} | tr -s x\r", "x".repeat(200)));
@@ -165,7 +165,7 @@ fn a_terminal_edits_remembers_and_completes() {
     terminal.wait_for_prompt();
     terminal.press("echo code $?\r");
     terminal.shows("code 130");
-    // It ends the loop around a program too.
+    // Control-C also ends a loop that runs the program.
     terminal.press("while :; do /bin/sh -c 'echo looping; exec sleep 60'; true; done; echo not-this\r");
     terminal.shows("looping");
     terminal.press("\x03");

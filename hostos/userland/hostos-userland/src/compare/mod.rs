@@ -20,7 +20,7 @@ const TROUBLE: u8 = 2;
 
 pub(crate) fn cmp(_args: Vec<OsString>) -> ExitCode {
     let mut args = std::env::args_os();
-    // Started as `hostbox cmp …`, its own name is the second.
+    // When started as `hostbox cmp …`, skip `hostbox`, so that `cmp` is the first argument.
     if std::env::args_os().next().is_some_and(|name| !Path::new(&name).ends_with("cmp")) {
         args.next();
     }
@@ -62,7 +62,7 @@ pub(crate) fn diff(args: Vec<OsString>) -> ExitCode {
     let compared = Comparison { params, more, head }.any(&from, &to, false);
     match compared {
         Ok(same) => ExitCode::from(u8::from(!same)),
-        // A reader that left has seen enough.
+        // A reader that closes the pipe early needs no error message.
         Err(error) if error.kind() == io::ErrorKind::BrokenPipe => ExitCode::from(TROUBLE),
         Err(error) => {
             eprintln!("diff: {error}");

@@ -203,7 +203,7 @@ fn perl(source: &[u8], extent: Extent, ignore_case: bool, encoding: Encoding) ->
         Extent::Line => format!("^(?:{source})$"),
     };
     let mut syntax = *onig::Syntax::perl_ng();
-    // `(?P<name>…)`. The crate's constant for it is in the wrong half of the number.
+    // Enable `(?P<name>…)`. The crate's constant for this operator sets a bit in the wrong half of the 64-bit mask.
     syntax.enable_operators(SyntaxOperator::from_bits_retain(1 << 63));
     let options =
         if ignore_case { RegexOptions::REGEX_OPTION_IGNORECASE } else { RegexOptions::REGEX_OPTION_NONE };
@@ -244,7 +244,7 @@ fn without_stray_operators(mut rest: &[u8]) -> Vec<u8> {
         match first {
             _ if is_repetition && b"(|".contains(&previous) => continue,
             _ if is_repetition && b"^$".contains(&previous) => {
-                // An anchor that may be missing says nothing.
+                // An optional anchor matches everywhere, so it is dropped.
                 if b"*?".contains(first) {
                     pattern.pop();
                     previous = b'(';

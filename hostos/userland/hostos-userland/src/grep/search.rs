@@ -129,7 +129,8 @@ impl<'a> Searcher<'a> {
         };
         let count = self.select(&mut lines, shows_name.then_some(name))?;
         if self.call.max_count.is_some() {
-            // The next reader of standard input continues behind the last line. A pipe cannot, which is harmless.
+            // Seek back, so that the next reader of standard input continues after the last line that was consumed.
+            // This fails harmlessly on a pipe.
             let _ = lines.reader.stream_position().and_then(|at| lines.reader.seek(SeekFrom::Start(at)));
         }
         self.summarize(name, shows_name, count).map_err(SearchError::Output)?;

@@ -75,7 +75,7 @@ impl Formats {
                 for _ in 0..count {
                     for (text, conversion) in &unit.conversions {
                         out.extend(text.as_bytes());
-                        // Behind the end of a short block there are blanks.
+                        // Positions past the end of a short block are filled with spaces.
                         if at >= block.len() && block.len() < self.block_size {
                             out.extend(vec![b' '; conversion.width]);
                         } else {

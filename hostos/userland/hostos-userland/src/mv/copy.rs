@@ -150,7 +150,7 @@ fn copy_metadata(from: &Path, to: &Path, source: &Metadata) {
     // A change of the owner clears capabilities and set-id bits, so it comes first.
     if let Err(error) = lchown(to, Some(source.uid()), Some(source.gid())) {
         mode &= !(libc::S_ISUID | libc::S_ISGID);
-        // Other users cannot give a file away, but may be in its group.
+        // Only root can change the owner, but a member of the file's group can still preserve the group.
         let _ = lchown(to, None, Some(source.gid()));
         if nix::unistd::geteuid().is_root() {
             warn("owner", Err(error));

@@ -91,7 +91,7 @@ impl<'a> Mover<'a> {
             if !self.replaces(to, &source, &target)? {
                 return Ok(());
             }
-            // Through a bind mount, or because the source is a link to the target.
+            // Both paths can name the same file through a bind mount, or if the source is a link to the target.
             if [&source].into_iter().chain(&from.metadata()).any(|it| identity(it) == identity(&target)) {
                 return Err(io::Error::other("they are the same file"));
             }

@@ -218,7 +218,7 @@ impl Call {
                 }
             }
             if has_data && receives {
-                // A reset ends the connection as its close does.
+                // A connection reset is treated as a normal close.
                 let length = rustix::io::read(socket, &mut buffer[..]).unwrap_or(0);
                 io::stdout().write_all(&buffer[..length]).and_then(|()| io::stdout().flush())?;
                 receives = length > 0;

@@ -21,14 +21,14 @@ const LEAST_UMASK: u32 = 0o022;
 /// Permanently applies the caller's namespaces, bounding set, working directory, umask and priority to this thread.
 /// Returns the path of the working directory. Fails if the caller may not gain privileges.
 pub(super) fn enter_sandbox(peer: UnixCredentials) -> io::Result<PathBuf> {
-    // Unlike its number, the descriptor never comes to mean another process.
+    // A PID can be reused, but this descriptor always refers to the same process.
     let handle = File::open(format!("/proc/{}", peer.pid()))?;
     let process = PathBuf::from(format!("{SERVICE}/fd/{}", handle.as_raw_fd()));
     let own_status = fs::read_to_string(format!("{SERVICE}/status"))?;
     let status = fs::read_to_string(process.join("status"))?;
     let lost = lost_capabilities(&status, &own_status, peer.uid()).map_err(io::Error::other)?;
     let directory = fs::read_link(process.join("cwd"))?;
-    // Its name may lead elsewhere by now, or nowhere.
+    // Open the directory through /proc, because its path may have been removed or may now name another directory.
     let directory_handle =
         rustix::fs::open(process.join("cwd"), OFlags::PATH | OFlags::CLOEXEC, Mode::empty())?;
     let mut namespaces = Vec::new();
@@ -37,7 +37,8 @@ pub(super) fn enter_sandbox(peer: UnixCredentials) -> io::Result<PathBuf> {
             namespaces.push(File::open(process.join(name))?);
         }
     }
-    // In a user namespace, a caller can mount its own sudoers. No process returns from one, so this check comes last.
+    // In a user namespace, a caller can mount its own sudoers. A process cannot return from a user namespace, so
+    // checking last also catches a caller that entered one meanwhile.
     if differs(&process, "ns/user")? || differs(&process, "root")? {
         return Err(io::Error::other(
             "a process with its own root directory or user namespace cannot gain privileges",

@@ -17,7 +17,7 @@ pub(super) fn send(mut call: Call) -> io::Result<Reply> {
     };
     call.environment = std::env::vars_os().filter_map(text).collect();
     let mut stream = UnixStream::connect(SOCKET)?;
-    // The thread to come must not take signals either.
+    // Block the signals before spawning the thread below, so that it inherits the mask.
     let signals: SigSet = SIGNALS.into_iter().filter(|signal| !caller::ignores(*signal)).collect();
     signals.thread_block()?;
     let sent = send_descriptors(&stream)

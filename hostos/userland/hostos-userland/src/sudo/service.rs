@@ -57,7 +57,7 @@ pub(super) fn serve() -> io::Result<Infallible> {
             );
             continue;
         }
-        // Without a thread the connection closes, which the caller reports.
+        // If the thread cannot be spawned, the connection closes, and the client reports an error.
         let _ = std::thread::Builder::new().spawn(move || {
             reply(&stream, &answer(&stream, peer).unwrap_or_else(|error| Reply::Refused(error.to_string())));
             drop(call);
@@ -118,7 +118,7 @@ fn receive_descriptors(stream: &UnixStream) -> io::Result<[OwnedFd; 3]> {
 
 fn command(permit: &Permit, call: &Call, [stdin, stdout, stderr]: [OwnedFd; 3]) -> Command {
     let mut command = Command::new(&permit.program);
-    // One executable is many programs, so the caller must not choose what it is called.
+    // A multi-call binary selects its program by `argv[0]`, so the caller must not control that argument.
     command.arg0(permit.program.rsplit('/').next().unwrap_or_default()).args(&call.command[1..]);
     command.env_clear().envs(&permit.environment).stdin(stdin).stdout(stdout).stderr(stderr);
     if call.login {

@@ -98,7 +98,7 @@ impl<'a> Member<'a> {
         let stored = entry.path_bytes();
         let kind = match header.entry_type() {
             EntryType::Regular if stored.ends_with(b"/") => EntryType::Directory,
-            // In an incremental backup.
+            // Incremental backups store directories with type `D`.
             other if other.as_byte() == b'D' => EntryType::Directory,
             other => other,
         };

@@ -287,7 +287,7 @@ impl Tar {
                 recurses,
             }));
         }
-        // A single -C behind all names is meant for them.
+        // A single `-C` that follows all the names applies to those names.
         if self.directory.len() == 1 && words.last().is_some_and(|(_, id, _)| *id == "directory") {
             self.operands.iter_mut().for_each(|operand| operand.directory.clone_from(&directory));
         }

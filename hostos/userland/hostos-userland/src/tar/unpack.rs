@@ -127,7 +127,7 @@ impl Unpacker<'_> {
         } else {
             attributes.apply(&path)?;
         }
-        // After the owner, whose change clears capabilities.
+        // Restore these after setting the owner, because a change of owner clears capabilities.
         xattrs::restore(&path, &extended);
         Ok(())
     }
@@ -182,11 +182,12 @@ impl Unpacker<'_> {
         let mut code = 0;
         self.directories.sort_by(|(a, _), (b, _)| b.cmp(a));
         for (path, attributes) in &self.directories {
-            // A later member may have replaced it by a link.
+            // A later member may have replaced the directory with a link.
             if !path.canonicalize().is_ok_and(|real| real == *path && real.is_dir()) {
                 continue;
             }
-            // Archives for `-C /` name /usr, and those for /tmp name a directory of another user.
+            // An archive unpacked in / may list the read-only /usr. An archive unpacked in /tmp may list a directory
+            // that another user owns.
             let harmless = [io::ErrorKind::ReadOnlyFilesystem, io::ErrorKind::PermissionDenied];
             if let Some(error) =
                 attributes.apply(path).err().filter(|error| !harmless.contains(&error.kind()))

@@ -46,7 +46,7 @@ pub(super) fn create(root: &Root, line: &Line, path: &Path) -> Result<()> {
         } else if is_other && line.kind == 'f' {
             return Err(Error::other("it exists and is not a regular file"));
         } else if is_other {
-            // Such as /opt and /srv, which are links here.
+            // This happens for /opt and /srv, for example, which are symbolic links on this system.
             if line.kind != 'L' {
                 eprintln!("{}: {} already exists as another kind of file", line.place, path.display());
             }

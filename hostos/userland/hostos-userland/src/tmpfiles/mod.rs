@@ -72,7 +72,7 @@ pub(crate) fn run(args: Vec<OsString>) -> ExitCode {
             }
         }
     };
-    // What is below a directory goes before it, and comes after it.
+    // A directory's contents are removed before the directory, and created after it.
     for line in lines.iter().rev() {
         if call.remove {
             apply(line, &|path| remove::remove(&root, line, path), false);

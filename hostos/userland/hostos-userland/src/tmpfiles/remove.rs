@@ -84,7 +84,7 @@ fn clean_below(directory: &Node, path: &Path, age: Duration, keep: bool, all: &[
         }
     }
     if removed {
-        // Cleaning is not a use.
+        // Restore the timestamps, so that cleaning does not make the directory look recently used.
         let times = FileTimes::new().set_accessed(directory.metadata.accessed()?);
         File::open(directory.path())?.set_times(times.set_modified(directory.metadata.modified()?))?;
     }

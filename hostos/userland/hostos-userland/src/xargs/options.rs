@@ -104,7 +104,7 @@ impl Options {
             b'I' | b'i' if value == Some(b"") => return Err("the text to replace is empty"),
             b'I' | b'i' => self.grouping = Grouping::Replace(value.unwrap_or(b"{}").to_vec()),
             b'L' | b'l' => self.grouping = Grouping::Lines(number(value.unwrap_or(b"1"), 1)?),
-            // `-I` implies it.
+            // `-I` already implies `-n 1`.
             b'n' if text == b"1" && matches!(self.grouping, Grouping::Replace(_)) => {}
             b'n' => self.grouping = Grouping::Items(number(text, 1)?),
             b'P' => self.processes = Some(number(text, 0)?).filter(|count| *count > 0).unwrap_or(usize::MAX),

@@ -88,7 +88,7 @@ fn run(command: &mut Command) -> Option<(Option<i32>, String)> {
         .stderr(Stdio::null())
         .spawn()
         .ok()?;
-    // One that has seen enough closes its end.
+    // The program may close its standard input before it has read everything.
     let _ = child.stdin.take()?.write_all(INPUT.as_bytes());
     let output = child.wait_with_output().ok()?;
     Some((output.status.code(), String::from_utf8_lossy(&output.stdout).into_owned()))

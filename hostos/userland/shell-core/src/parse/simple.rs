@@ -28,7 +28,7 @@ impl Parser<'_> {
             } else {
                 break;
             }
-            // Bash takes the line once it knows that this is not the definition of a function.
+            // Bash records the line number as soon as it knows that the command is not a function definition.
             if line.is_none() || (assignments.is_empty() && words.len() + redirects.len() == 2) {
                 line = Some(self.reader.line());
             }
