@@ -38,7 +38,8 @@ impl Spawner {
             File::create("/dev/null").map(OwnedFd::from)
         })?;
         let (socket, theirs) = sys::packet_pair()?;
-        // Closed here, in the engine's table, once the thread has its copies.
+        // These descriptors are closed in the engine's table when this function returns. By then the thread has its own
+        // copies.
         let kept = Arc::new([theirs, stdout, File::open(program)?.into()]);
         let lent = kept.clone();
         let (commands, inbox) = channel();
@@ -49,7 +50,7 @@ impl Spawner {
             drop(lent);
             let is_isolated = isolated.is_ok();
             if report.send(isolated).is_ok() && is_isolated {
-                // Fails only when the handle is gone.
+                // This fails only when the `Spawner` has been dropped.
                 let _ = inbox.iter().try_for_each(|command| outbox.send(receive_stdin_and_spawn(command)));
             }
         })?;

@@ -127,7 +127,7 @@ fn set_up_and_exec(
     set_up_loopback(spec)?;
     set_names(spec)?;
     let warnings = leave_shim(spec, &spec.process)?;
-    // After the cgroups were joined, so that its root is the container's own.
+    // This must follow joining the cgroups, so that the namespace's root is the container's own cgroup.
     if spec.namespaces.cgroup == Namespace::New {
         sys::unshare(libc::CLONE_NEWCGROUP).during(|| "new cgroup namespace".into())?;
     }
@@ -207,7 +207,8 @@ impl Ready<'_> {
     /// Drops the privileges, and finds the program.
     pub(crate) fn find_as_user(&self) -> Result<Program, Failure> {
         program::drop_privileges(self.process, &self.user, Then::Exec, || {
-            // Changing the user cleared it; the container must not outlive its shim unseen.
+            // Changing the user cleared the parent-death signal. Set it again, so that the container cannot outlive its
+            // shim.
             sys::prctl(libc::PR_SET_PDEATHSIG, libc::SIGKILL as u64)
                 .during(|| "setting the death signal".into())?;
             if !self.is_in_cwd {
@@ -224,11 +225,12 @@ fn enter_root(spec: &Spec, mount_point: &Path, empty: Option<OwnedFd>) -> Result
     let sources = Sources::open(spec)?;
     if let Some(empty) = empty {
         let during = || "creating a mount namespace".to_owned();
-        // An overlay of many layers may need a mount point. Any other failure is reported by the second attempt.
+        // This fails if the overlay has so many layers that it needs a mount point, which the second attempt below
+        // provides. That attempt also reports any other failure.
         if let Ok(base) = Base::open(spec, false) {
             empty_namespace::enter_copy(empty).during(during)?;
             let built = rootfs::build(spec, base, sources, Path::new("/"))?;
-            // The root covers that of the namespace, so there is nothing above it to escape to.
+            // The container's root is mounted over the namespace's root, so there is nothing above it to escape to.
             std::os::unix::fs::chroot(".").during(|| "entering the root".into())?;
             return Ok(built);
         }
@@ -252,7 +254,7 @@ fn set_up_loopback(spec: &Spec) -> Result<(), Failure> {
     if !matches!(spec.namespaces.net, Namespace::New) {
         return Ok(());
     }
-    // For interfaces to come, as in networks with a bridge; not every kernel has IPv6 to turn off.
+    // Disable IPv6 on interfaces that are added later, as bridge networks do. This fails on a kernel without IPv6.
     let _ = std::fs::write("/proc/sys/net/ipv6/conf/default/disable_ipv6", "1");
     sys::set_loopback_up().during(|| "setting up the loopback interface".into())
 }

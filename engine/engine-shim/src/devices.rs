@@ -39,7 +39,7 @@ pub(crate) fn populate(spec: &Spec, root: &SafeRoot, dev: &OwnedFd) -> Result<()
     }
     for (name, major, minor) in NODES {
         let made = if spec.namespaces.user.is_some() {
-            // In a user namespace nodes cannot be made, only borrowed.
+            // Device nodes cannot be created in a user namespace, so the host's node is bind-mounted.
             sys::clone_tree(sys::CWD, format!("/dev/{name}"), false).and_then(|node| bind(dev, name, &node))
         } else {
             sys::mknodat(dev.as_fd(), name, libc::S_IFCHR | 0o666, libc::makedev(major, minor))

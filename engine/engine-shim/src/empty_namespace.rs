@@ -36,12 +36,14 @@ fn move_this_thread(mount_point: &Path) -> io::Result<OwnedFd> {
     sys::attach_mount(root.as_fd(), SafeRoot::open(mount_point)?.as_fd())?;
     sys::fchdir(root.as_fd())?;
     sys::pivot_to_current_directory()?;
-    // Below a chroot, the pivot has left the mounts above it, and a process that enters would find those.
+    // In a chroot, the pivot leaves the mounts outside the chroot in place, and a process that entered the namespace
+    // would see them. Enter the namespace again to detect this.
     sys::setns(namespace.as_fd(), libc::CLONE_NEWNS)?;
     if sys::fstat(SafeRoot::open(Path::new("/"))?.as_fd())?.st_dev != sys::fstat(root.as_fd())?.st_dev {
         return Err(io::Error::other("the engine runs in a chroot"));
     }
-    // In a user namespace, the kernel mounts proc and sysfs only beside the host's.
+    // Check that proc can be mounted. In a user namespace, the kernel allows a new proc or sysfs mount only if the
+    // host's mount is still present.
     sys::new_mount("proc", "", HARDENED)?;
     Ok(namespace)
 }

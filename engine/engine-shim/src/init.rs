@@ -22,7 +22,7 @@ pub(crate) fn run(prepared: &Ready<'_>, socket: &OwnedFd) -> ! {
         Ok(signals) => signals,
         Err(error) => fail(socket, &Failure::io("init", &error)),
     };
-    // The program waits until process 1 is set up, which ends with closing this pipe.
+    // The program waits until process 1 has finished its setup and closed this pipe.
     let (mut ready, held) = match std::io::pipe() {
         Ok(ends) => ends,
         Err(error) => fail(socket, &Failure::io("init", &error)),
@@ -45,14 +45,15 @@ pub(crate) fn run(prepared: &Ready<'_>, socket: &OwnedFd) -> ! {
     };
     sys::set_process_name(NAME);
     let command = ["docker-init", "--"].into_iter().chain(process.args.iter().map(String::as_str));
-    // Only what others read of this process depends on it.
+    // A failure is harmless: it affects only what other processes see in `/proc`.
     let _ = sys::set_command_line(command, &program::environment(process, &user.home));
     if let Err(failure) = program::drop_privileges(process, user, Then::Stay, || Ok(())) {
         fail(socket, &failure);
     }
     let _ = sys::prctl(libc::PR_SET_PDEATHSIG, libc::SIGKILL as u64);
-    // Cron jobs write to the log through /proc/1/fd/1. There is nothing here that the container may not see:
-    // privileges are gone, and the shim's descriptors go now. The shim sees the exec by the socket's end.
+    // Become dumpable, so that cron jobs can write to the log through /proc/1/fd/1. This exposes nothing to the
+    // container: privileges have been dropped, and the shim's descriptors are closed next. That includes the socket,
+    // whose EOF tells the shim that the program was executed.
     let _ = sys::prctl(libc::PR_SET_DUMPABLE, 1);
     sys::close_from(3);
     // As in tini, any value counts.

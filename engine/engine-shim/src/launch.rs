@@ -118,7 +118,7 @@ impl Prepared {
     pub(crate) fn await_exec(&self) -> Result<(), Failure> {
         let mut packet = vec![0; PACKET];
         match sys::receive_packet(self.socket.as_fd(), &mut packet) {
-            // The exec closed the other end. A reset is the same: it went unread.
+            // EOF means that the exec closed the other end.
             Ok((0, _)) => Ok(()),
             Ok((length, _)) => Err(failure_from(&packet[..length])),
             Err(error) => Err(Failure::io("starting the program", &error)),

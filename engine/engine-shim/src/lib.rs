@@ -94,10 +94,10 @@ fn prepare_process(state: &Path) -> Result<(OwnedFd, Option<OwnedFd>), (&'static
         .map_err(|e| ("/dev/null", e))?;
     sys::dup_to(std::os::fd::AsFd::as_fd(&null), 0).map_err(|e| ("stdin", e))?;
     let empty = empty_namespace::take_inherited(&null).map_err(|e| ("stdout", e))?;
-    // It was executed by number, which would be its name otherwise.
+    // The shim was executed as `/proc/self/fd/N`, so its name would otherwise be that number.
     sys::set_process_name(c"engine-shim");
     sys::setsid();
-    // Once for all children, which then restore only what the shim itself changes.
+    // Reset all signals once here, so that each child has to restore only the signals that the shim changes.
     sys::reset_signals();
     for signal in IGNORED_SIGNALS {
         sys::ignore_signal(signal);
@@ -116,7 +116,7 @@ fn start(control: &UnixStream, empty: Option<OwnedFd>) -> Result<Server, Failure
     let pod = PodOptions::read()?;
     let signals = sys::child_signal_fd().during(|| "signalfd".into())?;
     let mut container = launch::clone_container(&spec, pod.as_ref(), Path::new("."), empty)?;
-    // While the child sets itself up:
+    // Bind the socket and open the log while the child sets itself up.
     let listener = UnixListener::bind(wire::SOCKET_FILE).during(|| "binding the shim's socket".into())?;
     let log = match pod.as_ref().and_then(|pod| pod.log.as_deref()) {
         Some(path) => LogWriter::open_cri(path),

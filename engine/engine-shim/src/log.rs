@@ -201,16 +201,17 @@ impl LogFile {
     fn rotate(&mut self) {
         let numbered = |n: u32| PathBuf::from(format!("{}.{n}", self.path.display()));
         if self.max_file < 2 {
-            // A new file lets `logs --follow` finish the old one. A full disk may allow only the truncation.
+            // Prefer a new file, so that `logs --follow` can finish reading the old one. On a full disk, truncating may
+            // be the only option.
             if self.replace().or_else(|_| self.file.set_len(0)).is_ok() {
                 self.size = 0;
             }
             return;
         }
-        // It is missing if the last rotation could not create it.
+        // The current file is missing if the last rotation could not create it.
         if self.path.exists() {
             for n in (1..self.max_file - 1).rev() {
-                // A young log has fewer files.
+                // Not all of the numbered files may exist yet.
                 let _ = std::fs::rename(numbered(n), numbered(n + 1));
             }
             if std::fs::rename(&self.path, numbered(1)).is_err() {

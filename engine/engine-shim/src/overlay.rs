@@ -29,10 +29,10 @@ pub(crate) fn mount_with(
     may_attach: bool,
 ) -> io::Result<OwnedFd> {
     if volatile {
-        // The mark that the last such mount has left, for which the kernel would refuse.
+        // Remove the marker of the last volatile mount. The kernel refuses to mount while it exists.
         let _ = std::fs::remove_dir_all(work.join("work/incompat/volatile"));
     }
-    // Each attempt that a kernel does not understand leaves a line in its log.
+    // Check the kernel's version first, because each unsupported attempt leaves a line in the kernel log.
     if !takes_layers_one_by_one(&std::fs::read_to_string("/proc/sys/kernel/osrelease").unwrap_or_default()) {
         return mount_by_numbers(lower, upper, work, volatile, may_attach);
     }
@@ -86,7 +86,7 @@ fn mount_by_numbers(
     let work = open(work)?;
     let names: Vec<String> = layers.iter().map(name).collect();
     let lower = names.join(":");
-    // Here a string may have 256 bytes only: a few layers fit, more need the old call.
+    // `fsconfig` limits a string to 256 bytes. A few layers fit, but more need `mount(2)`.
     let fs = sys::fsopen("overlay")?;
     sys::fsconfig_string(&fs, "source", "overlay")?;
     if lower.len() < 256 {

@@ -66,7 +66,7 @@ pub(crate) fn run_sandbox(
     warnings: &[String],
 ) -> Result<Infallible, Failure> {
     sys::set_process_name(c"pause");
-    // Only what others read of this process depends on it.
+    // A failure is harmless: it affects only what other processes see in `/proc`.
     let _ = sys::set_command_line(["/pause"].into_iter(), &[]);
     if !spec.sysctl.is_empty() {
         let proc = sys::new_mount("proc", "", 0).during(|| "mounting proc".into())?;
@@ -84,7 +84,7 @@ pub(crate) fn run_sandbox(
             .and_then(|()| sys::prctl(libc::PR_SET_DUMPABLE, 0))
             .during(|| "protecting the sandbox".into())
     })?;
-    // The shim sees the start by the socket's end.
+    // Closing the socket tells the shim that the sandbox has started.
     sys::close_from(0);
     loop {
         if let Some(libc::SIGTERM | libc::SIGINT) = sys::wait_signal(&signals) {

@@ -46,7 +46,7 @@ impl Group {
         let mut signal = 0;
         while self.children(parent).iter().any(|child| children.contains(child)) {
             sys::run_to_system_call(parent, signal)?;
-            // Some shells reap only after their handler has run.
+            // Deliver SIGCHLD, because some shells reap only after their handler for it has run.
             signal = if self.next_stop(parent, &children)? == libc::SIGCHLD { libc::SIGCHLD } else { 0 };
         }
         Ok(())

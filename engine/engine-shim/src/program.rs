@@ -83,7 +83,7 @@ fn rlimit_number(name: &str) -> Option<u32> {
 pub(crate) fn set_oom_score(score: Option<i32>) -> Option<String> {
     const FILE: &str = "/proc/self/oom_score_adj";
     let score = score?;
-    // What is the case already needs no capability.
+    // Skip the write, which may need a capability, if the score is already correct.
     if std::fs::read_to_string(FILE).is_ok_and(|own| own.trim().parse() == Ok(score)) {
         return None;
     }
@@ -221,7 +221,7 @@ impl Program {
         {
             let mut args = vec![c"/bin/sh".to_owned(), self.path.clone()];
             args.extend(self.args.iter().skip(1).cloned());
-            // Without a shell, the first error says more.
+            // If the shell cannot be executed either, the first error is the more useful one to report.
             let _ = sys::exec(&args[0], &args, &self.env);
         }
         self.failure(&error)

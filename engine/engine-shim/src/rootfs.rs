@@ -112,7 +112,7 @@ pub(crate) fn build(
     sys::fchdir(tree.as_fd()).during(|| "entering the root file system".into())?;
     let root = SafeRoot::from_fd(tree);
     let proc = mount_proc(&root)?;
-    // Before anything lies over it.
+    // Set the sysctls before anything is mounted over parts of `/proc`.
     set_sysctls(spec, &proc)?;
     drop(proc);
     mount_sys(spec, &root, cgroups)?;
@@ -212,7 +212,8 @@ fn mount_sys(spec: &Spec, root: &SafeRoot, cgroups: Vec<OwnedFd>) -> Result<(), 
     let target = standard_target(root, "sys")?;
     let readonly = if spec.standard_mounts.writable_sys { 0 } else { MOUNT_ATTR_RDONLY };
     let sysfs = match new_mount("sysfs", "source=sysfs", HARDENED | readonly) {
-        // With the network namespace of the host, a user namespace may only bind.
+        // A user namespace that shares the host's network namespace cannot mount a new sysfs, so bind-mount the host's
+        // `/sys`.
         Err(error) if error.raw_os_error() == Some(libc::EPERM) => clone_tree(sys::CWD, "/sys", true)
             .and_then(|tree| set_mount_attributes(tree.as_fd(), HARDENED | readonly, 0, true).map(|()| tree)),
         done => done,
@@ -407,7 +408,7 @@ fn make_cwd(root: &SafeRoot, cwd: &str) -> Result<(), Failure> {
     }
     match root.make_directory(cwd) {
         Ok(_) => Ok(()),
-        // Left to the program's own chdir, which says it in Docker's words.
+        // These errors are left to the later `chdir`, which reports them in Docker's wording.
         Err(error)
             if matches!(
                 error.raw_os_error(),

@@ -242,7 +242,7 @@ impl Server {
     fn reap(&mut self) {
         let _ = sys::read(self.signals.as_fd(), &mut self.buffer);
         while let Some((pid, status)) = sys::reap() {
-            // Others are orphans of the container that the shim has adopted.
+            // A PID without a session is an orphan from the container, which the shim has adopted.
             if let Some(session) =
                 self.sessions.iter_mut().find(|session| session.pid == pid && session.is_running())
             {

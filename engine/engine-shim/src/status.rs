@@ -31,7 +31,7 @@ pub fn write_started(pid: i32) {
         shim_pid: std::process::id() as i32,
         started_at: sys::now(),
     };
-    // The engine records the start too, and reads this only if it was killed before that.
+    // The engine records the start too. It reads this file only if it was killed before it could do so.
     let _ = replace(STARTED_FILE, &serde_json::to_vec(&started).unwrap_or_default());
 }
 
@@ -42,7 +42,7 @@ fn replace(name: &str, bytes: &[u8]) -> io::Result<()> {
 /// Returns a process's start time in ticks since boot. Together with the PID, it identifies the process.
 pub fn start_of(pid: i32) -> Option<u64> {
     let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
-    // The command, in parentheses, may hold anything; fields count from its end.
+    // The command name, in parentheses, may contain any character, so fields are counted from the last `)`.
     let rest = &stat[stat.rfind(')')? + 2..];
     rest.split(' ').nth(19)?.parse().ok()
 }

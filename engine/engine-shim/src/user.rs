@@ -56,7 +56,7 @@ pub(crate) fn resolve(
     for wanted in extra_groups {
         groups.push(find_group(wanted, group)?);
     }
-    // A group that is only the primary one would be lost to a set-group-id program that drops back.
+    // Add the primary group as a supplementary group too. Otherwise a set-group-ID program could drop it.
     groups.push(found.gid);
     let mut seen = Vec::new();
     groups.retain(|gid| {

@@ -61,7 +61,7 @@ fn set_options(mount: &Mount, tree: &OwnedFd) -> io::Result<()> {
         set_mount_attributes(tree.as_fd(), attributes, 0, false)?;
     }
     if readonly && mount.readonly_below {
-        // As much as the kernel lets: what is read-only by now stays so.
+        // Make the submounts read-only too, if the kernel allows it. After a failure, the top mount is still read-only.
         let _ = set_mount_attributes(tree.as_fd(), sys::MOUNT_ATTR_RDONLY, 0, true);
     }
     Ok(())

@@ -128,7 +128,7 @@ fn take_last_size(text: &mut Vec<u8>) -> io::Result<Option<Event>> {
     let mut last = None;
     if let Some(start) = text[..complete].iter().rposition(|byte| *byte == b'{') {
         let size: Value = serde_json::from_slice(&text[start..complete])?;
-        // Go reads names in any case, and clients rely on it.
+        // Go matches JSON field names case-insensitively, and clients rely on that.
         let field = |name: &str| {
             let (_, value) = size.as_object()?.iter().find(|(key, _)| key.eq_ignore_ascii_case(name))?;
             u16::try_from(value.as_u64()?).ok()

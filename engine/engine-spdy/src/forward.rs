@@ -147,7 +147,8 @@ impl Tunnels {
                     }
                 }
             };
-            // Failures to send show where the client's frames are read.
+            // Send errors are ignored here, because the loop that reads the client's frames notices a broken
+            // connection.
             tokio::select! {
                 _ = work => {}
                 _ = reset => {}

@@ -91,11 +91,11 @@ impl Reader {
             self.ends = matches!(kind, SYN_STREAM | HEADERS) && flags & FIN != 0;
             match kind {
                 SYN_STREAM => {
-                    // After the associated stream, the priority and the credential's slot.
+                    // Skip the associated stream ID, the priority and the credential slot.
                     let headers = self.headers.decode(rest.get(6..).ok_or_else(truncated)?)?;
                     return Ok(Frame::Open(self.id, headers));
                 }
-                // They mean nothing here, but later blocks refer to them.
+                // These headers are unused, but must be decoded because later compressed blocks refer to them.
                 HEADERS => drop(self.headers.decode(rest)?),
                 RST_STREAM => return Ok(Frame::Reset(self.id)),
                 PING if self.id % 2 == 1 => sender.control(frame(PING, 0, id)).await?,

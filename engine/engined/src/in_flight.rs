@@ -27,7 +27,8 @@ impl InFlight {
 
 impl Handler for InFlight {
     async fn handle(&self, exchange: &mut Exchange) -> std::io::Result<()> {
-        // A stream of events, or to the workstation, ends only with the engine.
+        // Event streams and the stream to the workstation last until the engine stops, so draining must not wait for
+        // them.
         let is_events = exchange.head.method == "GET" && exchange.head.path.ends_with("/events");
         let is_endless = is_events || exchange.head.path.ends_with("/_node/workstation");
         let _counted = (!is_endless).then(|| self.requests.subscribe());

@@ -52,7 +52,7 @@ pub fn run(args: Vec<OsString>) -> ExitCode {
             return ExitCode::SUCCESS;
         }
         Err(OptionsError::Usage(usage)) => {
-            // A closed stdout or stderr is no reason for another complaint.
+            // Printing fails if stdout or stderr is closed, which is not worth another error.
             let _ = usage.print();
             return ExitCode::from(if usage.use_stderr() { 2 } else { 0 });
         }
@@ -124,7 +124,7 @@ fn serve(config: Config, builder: &options::BuilderConfig, args: Vec<OsString>) 
         let ending = listen::serve(listeners, api, metrics, cri.clone(), until).await;
         recording.abort();
         daemon.stop_containers(ending).await;
-        // After a reboot, the layers of a build that has just ended would count as damaged.
+        // Without this sync, the layers of a build that has just ended would count as damaged after a reboot.
         if let Err(error) = daemon.image_store().sync_now() {
             tracing::warn!(error = &error as &dyn std::error::Error, "could not sync the image store");
         }

@@ -76,7 +76,8 @@ pub(crate) fn open(config: &Config) -> anyhow::Result<Vec<Listener>> {
             }
         }
     }
-    // A socket unit alone says enough: without the engine its clients would wait for ever.
+    // Serve the sockets that a socket unit passed even if no `fd://` host is configured. Otherwise their clients would
+    // wait for ever.
     let by_name = config.hosts.iter().any(|host| matches!(host, Host::Passed(_)));
     for socket in passed.rest() {
         if by_name {
@@ -305,7 +306,7 @@ pub(crate) async fn serve<T>(
     let outcome = until.await;
     loops.shutdown().await;
     for path in sockets {
-        // A newer engine may have replaced it, or an admin removed it.
+        // A newer engine may have replaced the socket file, or an administrator may have removed it.
         let _ = std::fs::remove_file(path);
     }
     if tokio::time::timeout(DRAIN, api.drained()).await.is_err() {
@@ -316,8 +317,8 @@ pub(crate) async fn serve<T>(
 
 async fn accept_unix(listener: UnixListener, api: Arc<InFlight>, limit: Limit) {
     let connection = move |stream: UnixStream, _| {
-        // Logs and images go out in large pieces; the kernel's usual room makes us wait at each.
-        // Without the right to it, the usual room does.
+        // Logs and images are sent in large chunks, each of which would block on the default send buffer. Without the
+        // privilege to enlarge the buffer, the default size still works.
         let _ = nix::sys::socket::setsockopt(&stream, SndBufForce, &SEND_ROOM);
         // It takes a second descriptor, which must be in use before the next client is admitted.
         let drained = crate::unread::requester(&stream);
@@ -340,7 +341,7 @@ async fn accept_tcp<H: Handler>(listener: TcpListener, tls: Option<TlsAcceptor>,
         let api = api.clone();
         let tls = tls.clone();
         async move {
-            // Small frames of a terminal must not wait for each other.
+            // A terminal's small frames must be sent at once, not batched.
             let _ = stream.set_nodelay(true);
             let stream = Probed::tcp(stream);
             let Some(tls) = tls else {

@@ -69,7 +69,8 @@ impl Recorder {
 
     /// Records samples until the future is cancelled.
     pub async fn run(self) {
-        // A thread of its own wakes once for a sample; the runtime's timer and thread pool take seven wake-ups.
+        // A dedicated thread wakes once per sample, whereas the runtime's timer and thread pool would take seven
+        // wake-ups.
         let (_running, cancelled) = mpsc::sync_channel(0);
         let thread = std::thread::Builder::new().name("metrics".into());
         if let Err(error) = thread.spawn(move || self.inner.record_until(&cancelled)) {

@@ -62,7 +62,8 @@ fn of_unit(unit: &Unit, prefix: &str, containers: &[Container]) -> Option<Instan
     } else if unit.attached().is_empty() {
         (measure(&unit.name, &[&unit.cgroup]), unit.pids.first().copied())
     } else {
-        // The client is idle however busy its container is: its figures would scale the template down.
+        // The unit's cgroup holds the Docker client, which is idle however busy its container is. Reporting the
+        // client's figures would scale the template down.
         let error = Some(CONTAINER_NOT_FOUND.to_owned());
         (Reading { instance: unit.name.clone(), error, ..Reading::default() }, None)
     };

@@ -36,7 +36,7 @@ pub(crate) fn all(scrapes: &[Scrape]) -> Vec<io::Result<Exported>> {
     let start = Instant::now();
     let share = TIMEOUT / batches.len().max(1) as u32;
     for (number, batch) in (1..).zip(batches) {
-        // A workload that hangs leaves later batches their share of the time.
+        // Each batch has its own deadline, so that a workload that hangs cannot use up the time of later batches.
         let deadline = start + share * number;
         thread::scope(|scope| {
             let spawn = |scrape| thread::Builder::new().spawn_scoped(scope, move || fetch(scrape, deadline));

@@ -89,7 +89,7 @@ mod tests {
                 Some((name.to_owned(), number.parse::<u32>().ok()?))
             };
             let expected: std::collections::BTreeMap<_, _> = source.lines().filter_map(number).collect();
-            // That one is newer than these headers.
+            // `uprobe` is newer than these headers.
             for (name, _) in CALLS.iter().filter(|(name, _)| *name != "uprobe") {
                 assert_eq!(abi.number(name), expected.get(*name).copied(), "{name} on {module}");
             }

@@ -185,7 +185,7 @@ mod tests {
 
     #[test]
     fn every_jump_fits_in_a_byte() {
-        // Whichever capabilities open some of them, each call with a verdict of its own adds two runs at most.
+        // Each call with its own verdict adds at most two runs, whichever calls the capabilities allow.
         for table in Abi::ALL.map(|abi| policy::table(abi, 0)) {
             let checks: usize =
                 table.conditional.iter().map(|(_, condition)| check(condition).len() + 2).sum();

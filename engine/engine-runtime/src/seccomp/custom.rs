@@ -48,7 +48,8 @@ impl Profile {
         let default = verdict(default_action, self.default_errno_ret);
         let mut calls = rules_by_call(abi, rules);
         let private = calls.split_off(&FIRST_PRIVATE);
-        // Calls newer than an allow list do not exist, so that a C library falls back to older ones.
+        // Calls newer than any in an allow list are reported as not implemented, so that a C library falls back to
+        // older calls.
         let permissive = matches!(default_action, Action::Allow | Action::Log | Action::Trace);
         let unknown = match calls.keys().next_back() {
             Some(last) if !permissive => last + 1,

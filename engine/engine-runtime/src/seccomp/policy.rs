@@ -155,7 +155,7 @@ pub(super) fn table(abi: Abi, capabilities: u64) -> Table {
     let mut hidden = Vec::new();
     if capabilities & SYS_ADMIN == 0 {
         conditional.push((number("clone"), Condition::Without(NEW_NAMESPACES)));
-        // Its flags lie in memory, where a filter cannot look.
+        // The flags of `clone3` are in memory, which a filter cannot read.
         hidden.push(number("clone3"));
     }
     let refused = REFUSED.iter().filter(|(_, allowed_by)| allowed_by & capabilities == 0);

@@ -56,8 +56,8 @@ pub fn set_command_line<'a>(args: impl Iterator<Item = &'a str>, env: &[String])
         auxv_size: 0,
         exe_fd: u32::MAX,
     };
-    // SAFETY: the kernel reads the map, and from then on the texts, which are never freed; the rest of the map is
-    // what the kernel has on record already.
+    // SAFETY: the kernel reads the map during the call. Afterwards it reads the argument and environment strings, which
+    // are never freed. The rest of the map repeats values that the kernel already has.
     let done = unsafe {
         libc::prctl(libc::PR_SET_MM, libc::PR_SET_MM_MAP, &raw const map, size_of::<MemoryMap>(), 0)
     };
@@ -69,7 +69,7 @@ pub fn set_command_line<'a>(args: impl Iterator<Item = &'a str>, env: &[String])
 fn fields(stat: &str) -> Option<[u64; 6]> {
     let (_, after) = stat.rsplit_once(") ")?;
     let all: Vec<&str> = after.split(' ').collect();
-    // The first field here is the third of the file.
+    // `all` begins with the file's third field.
     let mut wanted = [26, 27, 28, 45, 46, 47].into_iter().map(|n: usize| all.get(n - 3)?.parse().ok());
     let mut out = [0; 6];
     for field in &mut out {

@@ -128,7 +128,7 @@ pub fn set_process_name(name: &CStr) {
 }
 
 pub fn setsid() {
-    // This fails only for a process group leader, which serves as well.
+    // This fails only if the process already leads a process group, which is good enough.
     let _ = rustix::process::setsid();
 }
 

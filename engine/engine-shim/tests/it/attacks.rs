@@ -112,7 +112,7 @@ async fn nothing_is_mounted_over_proc_by_any_road() {
 #[tokio::test]
 async fn an_images_own_null_device_masks_nothing() {
     let Some(rig) = rig() else { return };
-    // The image's /dev is covered by ours; a volume over /dev is the way to bring one's own.
+    // The runtime mounts over the image's /dev, so the hostile /dev has to come from a volume.
     std::fs::create_dir_all(rig.path("devs/pts")).unwrap();
     symlink("/proc/sys/kernel/core_pattern", rig.path("devs/null")).unwrap();
     let pattern = std::fs::read("/proc/sys/kernel/core_pattern").unwrap();

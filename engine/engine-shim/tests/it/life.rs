@@ -183,7 +183,7 @@ async fn a_new_engine_takes_over_running_and_ended_containers() {
         rig.prepare(spec).await.unwrap().start().await.unwrap();
     }
     rig.prepare(&mut waiting).await.unwrap();
-    // The old engine's connections are all gone here; a new one looks around.
+    // All of the old engine's connections are closed by now. A new engine then finds the containers.
     tokio::time::sleep(Duration::from_millis(400)).await;
     let second = new_runtime(rig.dir.path(), &rig.parent);
     assert_eq!(second.list().unwrap().len(), 3);
@@ -325,7 +325,7 @@ async fn many_cycles_leave_nothing() {
         rig.run(rig.spec(&["true"])).await.unwrap();
     }
     let deadline = Instant::now() + Duration::from_secs(5);
-    // Fewer is not a leak: the first container may not have been done with when it was counted.
+    // A lower count is not a leak: the first container's clean-up may have been unfinished when `before` was taken.
     while descriptors() > before.0 || mounts() > before.1 {
         assert!(Instant::now() < deadline, "{:?} {before:?}", (descriptors(), mounts()));
         tokio::time::sleep(Duration::from_millis(10)).await;
@@ -337,7 +337,7 @@ async fn many_cycles_leave_nothing() {
 async fn a_container_and_its_exec_sessions_share_a_keyring_of_their_own() {
     let Some(rig) = rig() else { return };
     let mut spec = rig.spec(&["sleep", "100"]);
-    // Other tests number their containers alike.
+    // The ID must be unique, and other tests' containers have the same default IDs.
     spec.id = format!("keys-{}-end", std::process::id());
     spec.masked_paths.clear();
     // This user sees only the keys that the process possesses.

@@ -152,7 +152,7 @@ async fn a_running_containers_files_are_reached_through_its_own_eyes() {
     container.start().await.unwrap();
     stream.output.next().await.unwrap();
     assert_eq!(container.root().unwrap().read("/tmp/f", 100).unwrap(), b"inside\n");
-    // What is kept of it lacks what the runtime has mounted, and a tmpfs.
+    // The container's storage includes neither the runtime's own mounts nor the tmpfs.
     std::fs::create_dir(rig.path("place")).unwrap();
     let kept = container.mount_storage(&[bind(&rig.path("lower"), "/vol")], &rig.path("place")).unwrap();
     assert!(kept.read("/tmp/f", 100).is_err() && kept.read("/proc/1/comm", 100).is_err());

@@ -37,7 +37,7 @@ fn bytes(call: &Call<'_>, name: &str) -> Result<u64, ApiError> {
 
 fn keep_duration(filters: &Filters) -> Result<Duration, ApiError> {
     let now = clock::now();
-    // The older name of the same filter.
+    // `unused-for` is the older name of the `until` filter.
     let unused_for = json!({ "until": filters.values("unused-for").collect::<Vec<_>>() }).to_string();
     let until = filters.until(now)?.or(Filters::parse(&unused_for)?.until(now)?);
     Ok(Duration::from_nanos(

@@ -88,7 +88,7 @@ async fn upgrade(
     call: &mut Call<'_>,
     engine_speaks_first: bool,
 ) -> Result<Join<BoxRead, BoxWrite>, ApiError> {
-    // A body is no part of HTTP/2.
+    // Consume any request body, so that it is not read as HTTP/2.
     call.ex.body(1 << 20).await?;
     let (reader, writer, mut head) = call.ex.upgrade("h2c", &[]).await?.into_parts();
     if engine_speaks_first {

@@ -97,7 +97,7 @@ pub(super) async fn restart(d: &Arc<Daemon>, call: &mut Call<'_>, id: &str) -> A
 
 pub(super) async fn kill(d: &Arc<Daemon>, call: &mut Call<'_>, id: &str) -> ApiResult {
     let signal = call.query.text("signal").to_owned();
-    // Every number but zero may be one, until there is a container to send it to.
+    // Any non-zero number passes for now. It is validated as a signal once the container has been found.
     let number = signal.parse::<i32>().ok().filter(|number| *number != 0);
     if !signal.is_empty() && number.is_none() {
         signal::parse(&signal)?;

@@ -29,7 +29,7 @@ impl DetachKeys {
                 }
                 continue;
             }
-            // Not the sequence after all: what was held back goes through.
+            // This is not the detach sequence after all, so forward the bytes that were held back.
             through.extend_from_slice(&self.sequence[..self.matched]);
             self.matched = usize::from(*byte == self.sequence[0]);
             if self.matched == 0 {

@@ -28,7 +28,7 @@ pub(super) async fn events(d: &Arc<Daemon>, call: &mut Call<'_>) -> ApiResult {
         return Err(ApiError::bad(format!("`since` time ({since}) cannot be after `until` time ({until})")));
     }
     let filters = Filters::parse(call.query.text("filters"))?;
-    // With only an end, what is kept counts from the beginning.
+    // With `until` but no `since`, replay the stored events from the beginning.
     let from = since.or(until.map(|_| 0));
     let (past, mut live) = d.subscribe(from);
     let mut reply = call.ex.stream(StatusCode::OK, "application/json").await?;
@@ -72,7 +72,7 @@ fn shown(event: &Event) -> Value {
         "time": event.at.div_euclid(1_000_000_000),
         "timeNano": event.at,
     });
-    // The fields of old versions.
+    // Add the fields that old API versions used.
     if matches!(event.kind, "container" | "image") {
         body["status"] = event.action.clone().into();
         body["id"] = event.id.clone().into();

@@ -84,7 +84,7 @@ async fn stream_tar(
     write: impl FnOnce(&mut engine_image::pipe::PipeWriter) -> Result<(), Error> + Send + 'static,
 ) -> ApiResult {
     let (mut out, mut pieces) = pipe_out();
-    // Ends with the archive, or when the receiver is dropped.
+    // The task ends when the archive is complete or the receiver is dropped.
     tokio::task::spawn_blocking(move || match write(&mut out).and_then(|()| Ok(out.flush()?)) {
         Ok(()) => {}
         Err(error) => out.fail(std::io::Error::other(error.message)),

@@ -80,7 +80,7 @@ fn line(
     labels: Option<BTreeMap<String, String>>,
     call: &Call<'_>,
 ) -> Value {
-    // Old versions said null where new ones say nothing is there.
+    // API versions before 1.43 return null instead of an empty list.
     let listed =
         |list: Vec<String>| if list.is_empty() && !call.at_least(43) { Value::Null } else { json!(list) };
     let mut line = json!({
@@ -117,7 +117,7 @@ fn reference_matches(reference: &str, pattern: &str) -> bool {
         Some((repo, tag)) if !tag.contains('/') => repo,
         _ => bare,
     };
-    // The brackets of an IPv6 registry would be read as a class.
+    // Compare literally too, because a glob treats the brackets of a registry's IPv6 address as a character class.
     [reference, repository]
         .into_iter()
         .any(|name| name == pattern || go_glob::matches(pattern, name) == Some(true))
@@ -147,8 +147,8 @@ pub(super) async fn inspect(d: &Arc<Daemon>, call: &mut Call<'_>, name: &str) ->
     if !config.variant.is_empty() {
         body["Variant"] = config.variant.clone().into();
     }
-    // Gone from Docker's answers since 1.45. docker-compose 1 reads it whenever it makes a container again, and takes
-    // the newest version it is offered.
+    // Docker omits `ContainerConfig` since API 1.45. It is kept here because docker-compose 1 uses the newest API
+    // version on offer, and reads the field whenever it recreates a container.
     body["ContainerConfig"] = json!(config.container_config.as_ref().unwrap_or(&empty));
     if !call.at_least(45) {
         body["Container"] = config.container.clone().into();

@@ -73,7 +73,7 @@ pub(super) fn inspect(d: &Daemon, container: &Container, size: bool, version: Ap
     });
     let mounts = body["HostConfig"].get_mut("Mounts").and_then(Value::as_array_mut).into_iter().flatten();
     for mount in mounts.filter(|mount| mount["Type"] == "image").filter_map(Value::as_object_mut) {
-        // They are stored as volume options.
+        // An image mount's options are stored as volume options.
         if let Some(options) = mount.remove("VolumeOptions") {
             mount.insert("ImageOptions".into(), options);
         }
@@ -103,7 +103,8 @@ fn shown_links(d: &Daemon, record: &Record) -> Option<Vec<String>> {
 fn graph_driver(d: &Daemon, record: &Record) -> Value {
     let Some(writable) = d.image_store().writable(&record.id) else { return Value::Null };
     let lowers: Vec<String> = writable.lowers.iter().map(|p| p.display().to_string()).collect();
-    // Mounted in the container's own namespace only, where its first process leads.
+    // The overlay is mounted only in the container's namespace, so the path goes through the root of the container's
+    // first process.
     let merged = match record.state.pid() {
         0 => writable.upper.with_file_name("merged"),
         pid => format!("/proc/{pid}/root").into(),
@@ -138,7 +139,7 @@ fn network_settings(d: &Daemon, record: &Record, version: ApiVersion) -> Value {
         let own = &mut shown["Networks"][name];
         own["DNSNames"] = json!(names(settings));
         if version >= ApiVersion::v1(45) {
-            // The name that every container has is among the others now.
+            // Since API 1.45, the container's short ID is listed in `DNSNames` but not in `Aliases`.
             own["Aliases"] = json!(inspect::own_aliases(record, settings));
         }
     }

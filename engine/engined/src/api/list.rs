@@ -52,17 +52,17 @@ pub(super) fn list(d: &Daemon, options: ListOptions) -> Result<Vec<u8>> {
             chosen.push((std::cmp::Reverse(record.created), container.clone()));
         }
     }
-    // Those of one moment stay in the order of their IDs.
+    // The sort is stable, so containers with the same creation time stay in ID order.
     chosen.sort_by_key(|(created, _)| *created);
     chosen.truncate(options.limit.unwrap_or(usize::MAX));
     let mut text = Vec::with_capacity(chosen.len() * USUAL_LINE);
     text.push(b'[');
     for (_, container) in chosen {
-        // Of a copy, because measuring takes too long to hold the record.
+        // Measure with a copy of the record, because measuring is too slow to do while holding the original.
         let copy = options.size.then(|| Record::clone(&container.view()));
         let sizes = copy.map(|copy| d.sizes(&copy)).transpose()?;
         let record = container.view();
-        // It may have changed since it was chosen.
+        // The container may have changed since it was chosen.
         if is_wanted(&record) {
             text.extend((text.len() > 1).then_some(b','));
             lines.write(&mut text, &record, sizes).map_err(|error| Error::from_error(&error))?;

@@ -148,7 +148,7 @@ fn read(
     }
     let Some((container, mut watch)) = watched else { return sink.flush().map(drop) };
     loop {
-        // Check first, read then: what was written before the end is not missed.
+        // Check the state before reading, so that output written just before the exit is not missed.
         let running = container.view().state.is_running();
         if last.is_none() {
             last = Follower::open(path, 0).ok();

@@ -92,7 +92,7 @@ pub(super) async fn list(d: &Arc<Daemon>, call: &mut Call<'_>) -> ApiResult {
                 && filters.labels("label", &n.labels)
                 && dangling.is_none_or(|wanted| !n.is_predefined() && d.members(&n.id).is_empty() == wanted)
         })
-        // Lists leave the members out since 1.28.
+        // Since API 1.28, the list omits each network's containers.
         .map(|n| shown(d, n, !call.at_least(28), call))
         .chain(of_swarm.iter().filter_map(Value::as_array).flatten().cloned())
         .collect();
@@ -164,7 +164,7 @@ pub(super) async fn remove(d: &Arc<Daemon>, call: &mut Call<'_>, name: &str) -> 
 
 pub(super) async fn connect(d: &Arc<Daemon>, call: &mut Call<'_>, name: &str) -> ApiResult {
     let request: NetworkConnect = call.json().await?;
-    // The container first, as Docker looks.
+    // Look up the container before the network, as Docker does.
     let container = d.container(&request.container)?;
     d.connect(name, &container, request.endpoint_config.unwrap_or_default()).await?;
     call.empty(StatusCode::OK).await
@@ -173,7 +173,8 @@ pub(super) async fn connect(d: &Arc<Daemon>, call: &mut Call<'_>, name: &str) ->
 pub(super) async fn disconnect(d: &Arc<Daemon>, call: &mut Call<'_>, name: &str) -> ApiResult {
     let request: NetworkDisconnect = call.json().await?;
     let container = match d.container(&request.container) {
-        // By force, what is left of a container that is gone would go too; nothing ever is.
+        // `force` is meant to remove the stale endpoint of a deleted container, but this engine leaves no such
+        // endpoints.
         Err(_) if request.force && !request.container.is_empty() => {
             d.network(name)?;
             return Err(Error::missing(format!("endpoint {} not found", request.container)).into());

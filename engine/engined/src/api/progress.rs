@@ -108,7 +108,7 @@ where
     while let Some(event) = next {
         let mut piece = event.line.clone();
         let mut offsets = Vec::new();
-        // What is ready goes out together.
+        // Send the lines that are already queued in one chunk.
         while piece.len() < 32 * 1024
             && let Ok(more) = events.try_recv()
         {

@@ -25,7 +25,7 @@ pub(super) fn list(container: &Container, args: &str) -> Result<Value> {
 /// Runs the host's `ps`, and fails if the host has none. This is the fallback for arguments that the engine does not
 /// implement itself.
 fn run_ps(args: &str, pids: &[i32]) -> Result<Value> {
-    // Another column under the title PID would be taken for it.
+    // Another column titled PID would be mistaken for the real PID column.
     let renamed =
         args.split_whitespace().find_map(|word| word.split_once('=').filter(|(_, t)| t.starts_with("PID")));
     if let Some((column, title)) = renamed.filter(|(column, _)| *column != "pid") {
@@ -38,7 +38,7 @@ fn run_ps(args: &str, pids: &[i32]) -> Result<Value> {
     };
     let mut output = ps(Some(format!("-q{}", list.join(","))))?;
     if !output.status.success() {
-        // Some arguments do not go with a choice of processes.
+        // Some arguments conflict with `-q`, so retry without it.
         output = ps(None)?;
     }
     if !output.status.success() {

@@ -56,7 +56,7 @@ impl Raw {
         let mut discarded = vec![0; 32 * 1024];
         let drain =
             async { while let Ok(Ok(1..)) = timeout(SILENCE, self.reader.read(&mut discarded)).await {} };
-        // Either way the connection ends.
+        // The connection is closed whether or not this times out.
         let _ = timeout(LATE_INPUT, drain).await;
     }
 }
@@ -76,7 +76,7 @@ enum End {
 
 pub(super) async fn attach(d: &Arc<Daemon>, call: &mut Call<'_>, id: &str) -> ApiResult {
     match attach_plain(d, call, id).await {
-        // Docker has hijacked the connection by then, so its error is plain text.
+        // dockerd reports these errors after hijacking the connection, so they are plain text.
         Err(ApiError::Status(status, message)) if !call.ex.answered() => {
             // Docker's client shows the text only of a connection that ends.
             call.ex.last = true;
@@ -87,7 +87,7 @@ pub(super) async fn attach(d: &Arc<Daemon>, call: &mut Call<'_>, id: &str) -> Ap
 }
 
 async fn attach_plain(d: &Arc<Daemon>, call: &mut Call<'_>, id: &str) -> ApiResult {
-    // What belongs to the request is not input of the program.
+    // Consume the request body, so that it does not reach the program as input.
     call.ex.body(1 << 20).await?;
     let query = &call.query;
     let requested =
@@ -175,10 +175,11 @@ async fn wait_for_program(
     loop {
         tokio::select! {
             session = &mut coming => return session.ok().map(|s| (s, early)),
-            // Input, and its end, are kept for the program even if the client is gone.
+            // The input and its EOF are kept for the program even if the client is gone.
             () = hung_up(&mut raw.writer), if !open && !has_input => return None,
             read = raw.reader.read(&mut buffer), if open && early.len() < EARLY => match read {
-                // The end of input is not the end of the client; it shows when the program is there.
+                // EOF on the input does not mean that the client has left. The EOF is read again once the program has
+                // started.
                 Ok(0) | Err(_) => open = false,
                 Ok(n) => early.extend_from_slice(&buffer[..n]),
             },
@@ -197,7 +198,8 @@ async fn pump_with(
     if !early.is_empty() && options.stdin {
         session.input.write(&early).await?;
     }
-    // At a terminal, a client whose stream ends while the container is said to run takes that for a detach.
+    // Wait until the exit is recorded. If the stream ends while the container is still reported as running, a client at
+    // a terminal assumes that it has detached.
     let interactive = options.tty && options.stdin;
     let recorded = async {
         if interactive {
@@ -273,7 +275,7 @@ async fn pump<F: Future<Output = ()>>(
             }
         }
         if options.stdin {
-            // A program that has ended needs no end of input.
+            // This can fail if the program has exited, in which case it needs no EOF.
             let _ = input.finish().await;
         }
         end_input.send_replace(true);
@@ -339,11 +341,12 @@ pub(super) async fn exec_start(d: &Arc<Daemon>, call: &mut Call<'_>, id: &str) -
     let config = session.config();
     let streams =
         Streams { stdin: config.attach_stdin, stdout: config.attach_stdout, stderr: config.attach_stderr };
-    // The end comes by the streams as well, so some are always read.
+    // The exit is also reported through the streams, so the output is read even if the client wants none.
     let silent = !streams.stdout && !streams.stderr;
     let wanted = if silent { Streams { stdin: streams.stdin, ..Streams::OUTPUT } } else { streams };
     let keys = DetachKeys::parse(&config.detach_keys).map_err(ApiError::bad)?;
-    // Frames are as the start says, which need not be what the session is; Docker's Python SDK counts on it.
+    // The framing follows `Tty` in the start request, even if the session was created with another value. Docker's
+    // Python SDK relies on this.
     let options =
         StreamOptions { tty: start.tty, stdin: streams.stdin, silent, keys: config.tty.then_some(keys) };
     let upgraded = if !start.tty && call.at_least(42) { MULTIPLEXED } else { RAW };
@@ -361,7 +364,7 @@ pub(super) async fn exec_start(d: &Arc<Daemon>, call: &mut Call<'_>, id: &str) -
     let stream = match started.await {
         Ok(stream) => stream,
         Err(error) => {
-            // Docker reports whatever it finds after the hijack in the stream, as the program's output.
+            // After the hijack, Docker writes errors to the stream as if they were the program's output.
             let text = format!("{}\r\n", error.message);
             raw.head.wait().await;
             send(&mut raw.writer, 1, text.as_bytes(), start.tty).await?;

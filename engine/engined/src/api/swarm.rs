@@ -32,7 +32,7 @@ pub(super) async fn forward(d: &Arc<Daemon>, call: &mut Call<'_>) -> ApiResult {
 
 async fn request_of(call: &mut Call<'_>) -> Result<Request<Bytes>, ApiError> {
     let head = &call.ex.head;
-    // People leave the quotes of a filter unescaped, which no URI may.
+    // Some users leave the quotes in a filter unescaped, which is not valid in a URI.
     let escape = |it: char| if it == '%' { it.to_string() } else { encode_path(&it.to_string()) };
     let target = format!("{}?{}", encode_path(call.path), head.query.chars().map(escape).collect::<String>());
     let mut request =

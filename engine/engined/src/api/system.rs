@@ -68,14 +68,14 @@ pub(super) async fn version(daemon: &Daemon, call: &mut Call<'_>) -> ApiResult {
 pub(super) async fn info(daemon: &Daemon, call: &mut Call<'_>) -> ApiResult {
     let mut body = super::info::info(daemon, call.version);
     if let Some(swarm) = daemon.swarm_info().await {
-        // Clients print only the engine's own warnings.
+        // Clients print only the top-level warnings, so add the swarm's warnings there.
         if let (Some(all), Some(more)) = (body["Warnings"].as_array_mut(), swarm["Warnings"].as_array()) {
             all.extend(more.iter().cloned());
         }
         merge(&mut body["Swarm"], swarm);
     }
     if !call.at_least(42) {
-        // Clients of those days read them.
+        // Clients of API versions before 1.42 read these fields.
         let old = json!({ "KernelMemory": false, "KernelMemoryTCP": false, "ClusterStore": "", "ClusterAdvertise": "" });
         merge(&mut body, old);
     }

@@ -20,14 +20,14 @@ pub(super) async fn body_pipe(call: &mut Call<'_>) -> Result<engine_image::pipe:
     let Some(mut body) = call.ex.take_body().await? else {
         return Err(ApiError::bad("the request has no body"));
     };
-    // Ends with the body, or when the reader is dropped.
+    // The task ends when the body ends or the reader is dropped.
     tokio::spawn(async move {
         let mut buffer = vec![0; PIECE];
         loop {
             match body.read(&mut buffer).await {
                 Ok(0) => return sender.finish().await,
                 Ok(n) if sender.send(bytes::Bytes::copy_from_slice(&buffer[..n])).await => {}
-                // The unwanted rest is read away, so that the client gets its answer.
+                // The reader is gone. Discard the rest of the body, so that the client gets its response.
                 Ok(_) => {
                     // The connection may break meanwhile.
                     let _ = tokio::io::copy(&mut body, &mut tokio::io::sink()).await;
@@ -72,7 +72,7 @@ async fn save(d: &Arc<Daemon>, call: &mut Call<'_>, names: Vec<String>) -> ApiRe
     d.save_images(&names, items, out);
     let mut reply = call.ex.stream(StatusCode::OK, "application/x-tar").await?;
     while let Some(piece) = pieces.recv().await {
-        // A failure cuts the reply, so that the client does not take it for whole.
+        // A failure aborts the reply, so that the client does not mistake it for a complete one.
         reply.send(&piece?).await?;
     }
     Ok(reply.end().await?)
@@ -86,7 +86,7 @@ pub(super) async fn create(d: &Arc<Daemon>, call: &mut Call<'_>) -> ApiResult {
         "" => Err(ApiError::bad("name or fromSrc must be given")),
         "-" => import(d, call, "-").await,
         source => {
-            // A bare name is meant as http, as Docker has it.
+            // A source without a scheme means HTTP, as in Docker.
             let url = if source.contains("://") { source.to_owned() } else { format!("http://{source}") };
             import(d, call, &url).await
         }
@@ -120,7 +120,7 @@ async fn pull(d: &Arc<Daemon>, call: &mut Call<'_>) -> ApiResult {
     let name = call.query.text("fromImage");
     let tag = call.query.text("tag");
     let reference = engine_image::reference::with_tag_or_digest(name, tag).map_err(ImageError::from)?;
-    // A bare name means all its tags.
+    // A name without a tag or digest pulls all of the repository's tags.
     let all = tag.is_empty() && engine_image::Reference::parse(name).is_ok_and(|name| name.is_name_only());
     let platform = match call.query.text("platform") {
         "" => None,

@@ -31,7 +31,7 @@ pub(super) fn warnings(daemon: &Daemon, host: &str, mounts: &[Mounted]) -> Vec<S
         } else if daemon.containers().iter().any(|container| may_be_client(container)) {
             " on the workstation: a request from a container shares nothing".to_owned()
         } else {
-            // A unit or a shell of the machine means the machine's path.
+            // The request comes from a unit or a shell on the machine, so the machine's own path is intended.
             return None;
         };
         let path = mount.source.display();

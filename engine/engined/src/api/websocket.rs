@@ -31,7 +31,7 @@ pub(super) async fn attach(d: &Arc<Daemon>, call: &mut Call<'_>, id: &str) -> Ap
         ));
     };
     attaching.options.tty = true;
-    // Text it was before 1.28, whatever the bytes.
+    // API versions before 1.28 use text frames, even for binary data.
     let opcode = if call.at_least(28) { BINARY } else { TEXT };
     let fields = [("Sec-WebSocket-Accept", accepted.as_str())];
     let (reader, writer, head) = call.ex.upgrade("websocket", &fields).await?.into_parts();
@@ -43,7 +43,7 @@ pub(super) async fn attach(d: &Arc<Daemon>, call: &mut Call<'_>, id: &str) -> Ap
     tokio::pin!(relaying);
     tokio::select! {
         done = attaching.relay(d, raw) => {
-            // What was written last, and the goodbye. The client may be gone.
+            // Send the remaining output and the close frame. This fails if the client is gone.
             let _ = relaying.await;
             done
         }

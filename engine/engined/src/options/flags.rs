@@ -56,7 +56,8 @@ fn argument(option: &Opt) -> Arg {
 
 pub(crate) fn parse(args: Vec<OsString>) -> Result<Flags, OptionsError> {
     let mut flags = Flags { settings: Settings::new(), config_file: None, validate: false };
-    // As a machine starts it. To know a hundred flags takes a tenth of the engine's start.
+    // A machine starts the engine without arguments. Skip the parser then: setting up a hundred flags takes a tenth of
+    // the engine's start-up time.
     if args.len() <= 1 {
         return Ok(flags);
     }

@@ -224,7 +224,8 @@ fn every_key_of_the_file_does_as_its_flag() {
     let option = |flag: &str| OPTIONS.iter().find(|o| o.flag == flag).unwrap();
     for (flag, value, wanted) in WALK {
         let option = option(flag);
-        // What is wrong with a flag is reported otherwise; the words for it are the flag's.
+        // Skip the cases whose error message is specific to the flag. The same mistake in the file is worded
+        // differently.
         let own_words =
             matches!(wanted, Refused(text) if text.contains("flag:") || text.contains("name=key"));
         if option.key.is_empty() || own_words {
@@ -300,7 +301,7 @@ fn no_flag_is_forgotten() {
     let theirs: BTreeSet<&str> = DOCKERD.split_whitespace().collect();
     let missing: Vec<_> = theirs.difference(&known).collect();
     assert!(missing.is_empty(), "flags of dockerd that are unknown here: {missing:?}");
-    // They take part in --tls, or are tried elsewhere.
+    // These flags are tested together with `--tls`, or in other tests.
     let elsewhere = ["config-file", "tlscacert", "tlscert", "tlskey", "daemon"];
     let walked: BTreeSet<&str> = WALK.iter().map(|w| w.0).chain(elsewhere).collect();
     let left: Vec<_> = known.difference(&walked).collect();

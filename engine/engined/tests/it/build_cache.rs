@@ -212,7 +212,7 @@ fn cached_builds_equal_uncached_ones_under_random_edits() {
             random(5) / 4
         );
         hits += cached.run(&format!("{edit}; {build} .")).matches(" CACHED").count();
-        // Under a new name, so that the engine has kept nothing of it.
+        // Copy the context to a new path, so that the engine has nothing cached for it.
         uncached
             .run(&format!("cp -a {} ../{round} && {build} --no-cache ../{round}", cached.context.display()));
         let [with, without] =
@@ -283,7 +283,7 @@ fn the_cache_makes_room_and_a_full_disk_damages_nothing() {
     assert!(printed.contains("No space left on device"), "{printed}");
     eventually("the step's files are gone", || project.leftovers().is_empty());
 
-    // The limit is a fifth of the disk, which is room for one of these.
+    // The cache limit is a fifth of the disk, which is enough for one of these builds.
     project.write("Dockerfile", "FROM busybox\nARG N\nRUN --mount=type=cache,id=$N,target=/c MARK; yes $N | head -c 12m | tee /c/f >/f\n");
     let build = |number: usize| {
         runs(

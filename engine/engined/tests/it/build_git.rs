@@ -27,7 +27,7 @@ impl Server {
 
 impl Drop for Server {
     fn drop(&mut self) {
-        // It runs under `timeout`, which passes this signal on.
+        // The server runs under `timeout`, which passes this signal on.
         let pid = nix::unistd::Pid::from_raw(self.child.id() as i32);
         nix::sys::signal::kill(pid, nix::sys::signal::SIGTERM).expect("it is our child");
         self.child.wait().expect("it ends");
@@ -69,7 +69,7 @@ fn repositories_are_fetched_over_https_with_a_token() {
     user.must("cd app; echo 3 >version; git commit -qam 3");
     assert_eq!(user.must(&format!("{build}; cat added/a/version")), "3");
 
-    // The classic builder, as libraries call it.
+    // Use the classic builder through the API, as client libraries do.
     let url = url.replace("//", "//x-access-token:sesame@");
     user.write("app/sub/Dockerfile", &format!("FROM busybox\nCOPY version /\nADD {url}#v1 /a\n"));
     user.must("git -C app commit -qam 4");

@@ -42,7 +42,7 @@ fn instructions_have_buildkits_effects() {
         "#!/bin/sh\nprintf 'Content-Encoding: gzip\\r\\n\\r\\n'; echo plain | gzip",
     );
     user.must("chmod +x cgi-bin/encoded");
-    // As release 0.3.0 left it.
+    // Release 0.3.0 left this file behind.
     user.write("../root/build-cache/mount-points/etc/hostname", "");
     let _server = Server::start(&user, 8000, "busybox httpd -f -p 127.0.0.1:8000");
     user.must(
@@ -65,7 +65,7 @@ fn instructions_have_buildkits_effects() {
 fn copies_keep_nanoseconds_and_attributes() {
     let Some(user) = Workstation::start(&["python3"]) else { return };
     user.write("c/Dockerfile", "FROM scratch AS a\nCOPY f /\nFROM busybox\nCOPY --from=a f /\n");
-    // Both rounds give the same tar, as far as Docker packs it.
+    // The rounds differ only in metadata that Docker leaves out of a tar.
     for round in [1, 2] {
         let seen = user.must(&format!(
             r#"touch -d @5.{round} c/f; python3 -c 'import os; os.setxattr("c/f", "user.round", b"{round}")'
@@ -102,7 +102,8 @@ fn a_build_gets_nothing_of_a_different_one() {
          own=$(tar -C l2 -c f | docker import - $base); echo FROM $base | docker build --pull -o pulled -
          cmp l1/f pulled/f; test $(docker inspect -f '{{.Id}}' $base) = $own",
     );
-    // The name that a build has created follows `--pull`. `localhost` publishes without touching it.
+    // `--pull` updates a tag that a build created. Pushing through `localhost` changes the registry's image without
+    // touching that tag.
     user.must(
         "base=127.0.0.1:5000/base; docker tag $base localhost:5000/base; docker rmi $base
          echo FROM $base | docker build -o old -; docker push localhost:5000/base

@@ -197,7 +197,7 @@ fn a_step_ends_with_its_client_or_its_engine() {
     let clients = [
         (buildx.to_owned(), "TERM"),
         (buildx.to_owned(), "KILL"),
-        // As dockerode over TLS, it names a session that does not exist.
+        // This client names a session that does not exist, as dockerode does over TLS.
         (format!("{post} 'http://engine/build?version=2&session=broken'"), "KILL"),
         (format!("{post} http://engine/build?forcerm=1"), "KILL"),
     ];
@@ -233,7 +233,7 @@ fn builds_work_over_tls_and_ssh() {
     };
     let Some(user) = Workstation::start_with(&["openssl"], tls) else { return };
     user.write("c/Dockerfile", "FROM scratch\nCOPY large /\n");
-    // Stands for ssh: it runs the command here, with the machine's own `docker`.
+    // A fake `ssh` runs the command locally, with the machine's own `docker`.
     let machine = user.path("machine");
     let socket = user.engine.socket();
     user.write(

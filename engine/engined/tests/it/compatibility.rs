@@ -99,7 +99,7 @@ fn monitoring_programs_find_layers_and_their_sizes() {
 fn the_name_of_an_exited_rm_container_is_free_at_once() {
     let Some(engine) = set_up(&["busybox"]) else { return };
     for _ in 0..6 {
-        // It may be gone before the client waits.
+        // The container may be gone before the client waits.
         run(&engine, "docker run -d --rm --name job busybox true; docker wait job || true");
     }
 }

@@ -20,7 +20,7 @@ fn the_stock_client_reaches_the_engine_over_ssh() {
     fs::create_dir(&bin).expect("the directory is new");
     std::os::unix::fs::symlink(own, bin.join("docker")).expect("the directory is new");
     let ssh = directory.path().join("ssh");
-    // As on a machine, `docker` is found in PATH there and speaks to the usual socket.
+    // As on a real machine, the remote command finds `docker` in `PATH` and talks to the engine's socket.
     let script = format!(
         "#!/bin/sh\nwhile [ \"$1\" != machine ]; do shift; done; shift\nexport PATH={}:$PATH DOCKER_HOST=unix://{}\nexec sh -c \"$*\"\n",
         bin.display(),
@@ -46,7 +46,7 @@ fn the_stock_client_reaches_the_engine_over_ssh() {
         let text = String::from_utf8_lossy(&done.stdout);
         assert_eq!(text, expected, "{line}: {}", String::from_utf8_lossy(&done.stderr));
     }
-    // Without an engine there is a sentence, not a hang.
+    // Without an engine, the client prints an error instead of hanging.
     let line = "DOCKER_HOST=unix:///nosuch docker system dial-stdio </dev/null";
     let done = engine.shell_with(line, Some(&bin));
     let said = String::from_utf8_lossy(&done.stderr);

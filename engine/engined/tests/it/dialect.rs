@@ -106,7 +106,8 @@ fn compare(corpus: &str, program: Option<&Path>, records: bool) -> usize {
         let compared = |text: &str| text.lines().filter(counts).collect::<Vec<_>>().join("\n");
         note_difference(&mut wrong, &case.name, &compared(&expected[&case.name]), &compared(result));
     }
-    // Cache mounts must be empty again. One at a time, since a case puts its Dockerfile into the context.
+    // Empty the cache mounts again. The cases then run one at a time, because one of them puts its Dockerfile into the
+    // context.
     bench.shell("docker builder prune -af");
     for case in cases.iter().filter(|case| case.is_classic_too) {
         let files = |text: &str| {
@@ -248,7 +249,7 @@ impl Bench {
 
     fn build_classic(&self, case: &Case) -> String {
         let Case { name, flags, .. } = case;
-        // The client sends a Dockerfile from elsewhere without its ignore file.
+        // The client does not send the ignore file of a Dockerfile that is outside the context.
         let (file, afterwards) = if name == OWN_IGNORE.0 {
             ("app.Dockerfile".into(), "rm app.*")
         } else {
@@ -325,7 +326,7 @@ fn files_of(tar: &[u8]) -> Files {
             Kind::File => {
                 match String::from_utf8(tar.content_bytes(64 << 20).unwrap()) {
                     Ok(text) if text.len() < 400 => format!("{text:?}"),
-                    // What gzip makes depends on its version.
+                    // gzip's output depends on its version.
                     _ if entry.path.ends_with(b".tgz") => "compressed".into(),
                     Ok(text) => Digest::of(text.as_bytes()).short(),
                     Err(binary) => Digest::of(binary.as_bytes()).short(),

@@ -107,7 +107,7 @@ impl Engine {
     /// Moves the data root of a stopped engine.
     pub(crate) fn move_data(&mut self, name: &str) -> io::Result<()> {
         fs::rename(self.data_root(), self.dir.path().join(name))?;
-        // The last of a flag counts.
+        // If a flag is repeated, the last value wins.
         self.flags.push(format!("--data-root={}", self.dir.path().join(name).display()));
         Ok(())
     }
@@ -318,7 +318,7 @@ impl Engine {
             std::thread::sleep(Duration::from_millis(20));
         }
         let _ = nix::sys::signal::killpg(group, nix::sys::signal::Signal::SIGKILL);
-        // It is gone now.
+        // Reap the killed process.
         let _ = self.child.wait();
     }
 }

@@ -35,7 +35,7 @@ pub(crate) fn eventually<O: test_kit::Observation>(what: &str, check: impl FnMut
 fn a_new_engine_takes_everything_over() {
     let Some(mut engine) = set_up(&["busybox", "nsenter"]) else { return };
     engine.must("docker network create net");
-    // A line every 5 ms for about five seconds, over the engine's death.
+    // Write a line every 5 ms for about five seconds, during which the engine is killed.
     engine.must(
         "docker run -d --name writer busybox sh -c 'i=0; while [ $i -lt 800 ]; do echo line $i; i=$((i+1)); usleep 5000; done; exit 7'",
     );
@@ -83,7 +83,7 @@ fn a_new_engine_takes_everything_over() {
 fn the_address_of_a_container_is_on_disk_before_it_runs() {
     let Some(engine) = set_up(&["busybox", "nsenter"]) else { return };
     let dir = engine.dir.path().display();
-    // A bind mount keeps the version of the record that was there before the program.
+    // The bind mount pins the version of the record that was on disk before the program started.
     let create =
         format!("docker create -v {dir}/record:/record busybox sh -c 'grep -cF $(hostname -i) /record'");
     let id = engine.must(&format!("touch {dir}/record && {create}"));
@@ -120,11 +120,11 @@ fn a_kill_in_the_middle_leaves_nothing_half() {
     let clean = baseline(&engine);
     for (number, (name, workload)) in (0..rounds).flat_map(|r| WORKLOADS.iter().map(move |s| (r, s))) {
         let mut work = beside(&engine, &format!("cd {} && {workload}", engine.dir.path().display()));
-        // Somewhere in the work, elsewhere each time.
+        // Kill the engine at a different point of the workload in each round.
         std::thread::sleep(Duration::from_millis(300 + 137 * (number % 9)));
         engine.kill();
         end_group(&mut work);
-        // What a kill between a write and its rename leaves, which chance rarely hits.
+        // Simulate a kill between a write and its rename, which the timing above rarely hits.
         for file in ["image/references.json.1.new", "network/1.new"] {
             std::fs::write(engine.dir.path().join("root").join(file), "{").expect("the directory exists");
         }
@@ -190,7 +190,7 @@ fn a_network_change_that_fails_costs_no_interface_of_the_user() {
             "rm -f {0} && mkdir {0} && ! docker network {change} added app && rmdir {0}",
             blocked.display()
         ));
-        // One of them has the name that the engine has just used.
+        // `eth1` is the interface name that the engine has just used.
         engine.must("docker exec app sh -c 'ip link add eth1 type bridge && ip link add own type bridge'");
         engine.kill();
         engine.start_again().expect("the engine starts");
@@ -294,7 +294,7 @@ fn times(few: usize) -> usize {
 fn cycles_leak_nothing() {
     let Some(engine) = set_up(&["busybox", "nsenter"]) else { return };
     let cycle = "docker run --name cycle -p 127.0.0.1:8084:80 -v /anonymous --tmpfs /t busybox true && docker start -a cycle && docker rm -v cycle";
-    // The first one makes what stays: directories, tables.
+    // The first cycle creates the permanent directories and tables, so it runs before the baseline is taken.
     engine.must(cycle);
     eventually("the first is cleaned up", || engine.shell("docker ps -aq").stdout.is_empty());
     let before = baseline(&engine);
@@ -316,7 +316,7 @@ fn cycles_leak_nothing() {
 #[test]
 fn a_hand_made_veth_works_and_goes_with_its_container() {
     let Some(engine) = set_up(&["busybox", "nsenter"]) else { return };
-    // The first one makes what stays.
+    // The first container creates the permanent state, so it runs before the baseline is taken.
     engine.must("docker run --rm --network none busybox true");
     eventually("the first is cleaned up", || engine.shell("docker ps -aq").stdout.is_empty());
     let before = baseline(&engine);
@@ -336,7 +336,7 @@ fn a_hand_made_veth_works_and_goes_with_its_container() {
     let back =
         engine.inside("busybox").args(["ping", "-c1", "-W5", "10.55.0.2"]).output().expect("ping runs");
     assert!(back.status.success(), "{}", String::from_utf8_lossy(&back.stdout));
-    // Its end takes the cable along, and a new start has none.
+    // The veth pair is deleted when the container stops, and the next start does not restore it.
     engine.must("docker restart -t 0 bare");
     assert_eq!(engine.must("docker exec bare ls /sys/class/net"), "lo");
     engine.must("docker rm -f bare");

@@ -42,7 +42,7 @@ impl World {
             dir.display()
         ));
         if reference_dockerd().is_some() {
-            // Go's resolver looks at that file every five seconds.
+            // Go's resolver rereads `/etc/hosts` every five seconds.
             std::thread::sleep(Duration::from_secs(6));
         }
         let hub = Registry::start(&engine, 443, Some((&certificate, &key)));
@@ -107,12 +107,12 @@ fn mirrors_are_tried_first(program: &Path, flags: &[&str], settings: &str) {
     assert!(mirror.iter().any(|request| request.contains("/v2/library/hubonly/manifests/1")), "{mirror:?}");
     assert_eq!((blobs(&hub), blobs(&mirror)), (2, 0));
 
-    // A mirror is of the hub, whatever registry has an image of that name.
+    // Mirrors apply only to Docker Hub, not to an image of the same name in another registry.
     world.engine.must("docker rmi both:1");
     let (hub, mirror) = world.pull("127.0.0.1:443/library/both:1");
     assert_eq!((blobs(&hub), mirror), (2, Vec::new()));
 
-    // A push goes past mirrors.
+    // A push bypasses mirrors.
     world.forget();
     world.engine.must("docker tag hubonly:1 pushed:1 && docker push pushed:1");
     assert_eq!(world.mirror().requested(), Vec::<String>::new());

@@ -77,7 +77,7 @@ fn a_restart_keeps_the_address_and_links_report_it() {
     assert_eq!(engine.address("api", "app"), before);
     assert_eq!(engine.must("docker exec api cat /sys/class/net/eth0/address"), "02:00:00:00:00:07");
 
-    // A name with its network's, which is also how an address is named.
+    // `<container>.<network>` resolves, and is also the name that a reverse lookup returns.
     let reverse = engine.must(&format!("docker exec other nslookup {before}"));
     assert!(reverse.contains("name = api.app"), "{reverse}");
     assert!(engine.must("docker exec other ping -c1 -W2 api.app").contains(&before));
@@ -121,7 +121,8 @@ fn the_way_out_follows_the_networks() {
     let ports = engine.must("docker port ww");
     assert_eq!(ports.lines().filter(|line| line.contains(":18090")).count(), 2, "both families: {ports}");
 
-    // The first name leads out, as with Docker, and the ports go along under their numbers.
+    // As with Docker, the network whose name sorts first provides the default route. The published ports move to that
+    // network and keep their numbers.
     engine.must("docker network connect aaa ww");
     assert!(way("ww").contains(&gateway("aaa")), "{}", way("ww"));
     assert_eq!(engine.must("docker port ww"), ports);
@@ -135,7 +136,7 @@ fn the_way_out_follows_the_networks() {
     assert_eq!(engine.must("docker port ww"), "", "no way in either");
     assert!(engine.fetch("127.0.0.1:18090").is_err());
 
-    // A taken port refuses the connection, and leaves the container as it was.
+    // If a published port is taken, `network connect` fails and leaves the container unchanged.
     engine.must(&format!("docker run -d --name thief -h thief -p 18090:80 {SERVE}"));
     let refused = engine.shell("docker network connect front ww");
     let words = String::from_utf8_lossy(&refused.stderr).into_owned();
@@ -179,7 +180,7 @@ fn a_udp_port_leads_its_clients_along() {
     };
     let client = socket(&engine.net(), "0.0.0.0:0");
     for name in ["first", "second"] {
-        // One sent before the port is there is remembered as well, without any translation.
+        // A datagram sent before the port is published also creates a conntrack entry, which has no translation.
         client.send_to(b"early", "127.0.0.1:18095").expect("sent");
         engine.must(&format!("docker run -d --name {name} -p 18095:53/udp busybox sleep 999"));
         let pid = engine.must(&format!("docker inspect -f '{{{{.State.Pid}}}}' {name}"));
@@ -189,11 +190,11 @@ fn a_udp_port_leads_its_clients_along() {
         let mut buffer = [0; 16];
         while server.recv(&mut buffer).is_err() {
             assert!(std::time::Instant::now() < end, "{name} gets nothing");
-            // The port was closed to it for a while, which the socket reports once.
+            // The port was closed for a while, so one send may report an error.
             let _ = client.send_to(name.as_bytes(), "127.0.0.1:18095");
         }
         assert!(buffer.starts_with(name.as_bytes()));
-        // The address stays taken, so that the next container has another.
+        // Keep the old address in use, so that the next round's container gets a different address.
         engine.must(&format!("docker run -d --name after-{name} busybox sleep 999; docker rm -f {name}"));
         engine.must(&format!("docker run -d --name heir-{name} busybox sleep 999"));
     }
@@ -215,7 +216,7 @@ fn containers_that_are_kept_apart_have_ports_and_links() {
     let before = engine.address("web", "bridge");
     assert_eq!(fetch("stranger", &before), "");
 
-    // The link follows to a new address, and does not lead to the container that has the old one.
+    // The link follows its target to a new address, and does not lead to the container that now has the old address.
     engine.must("docker stop -t 0 web");
     engine.must(&format!("docker run -d --name heir -h heir --expose 80 {SERVE}"));
     assert_eq!(engine.address("heir", "bridge"), before);
@@ -242,7 +243,7 @@ fn networks_of_both_families() {
     assert!(names.contains("fd00:2::77"), "{names}");
     assert!(engine.must("docker run --rm --network both busybox ping -6 -c1 -W2 ss").contains("fd00:2::77"));
 
-    // The default bridge has it by the daemon's flags, and a container can do without.
+    // The daemon's flags enable IPv6 on the default bridge, and a container can opt out.
     let shown =
         engine.must("docker run --rm busybox sh -c 'ip -6 addr show eth0; ip -6 route; ping -6 -c1 -W2 ::1'");
     assert!(shown.contains("fd00:1::242:ac1e:2/64") && shown.contains("default via fd00:1::1"), "{shown}");
@@ -250,12 +251,12 @@ fn networks_of_both_families() {
     let shown = engine.must(&format!("{without} sh -c 'ip addr; cat /etc/hosts'"));
     assert!(!shown.contains("inet6") && !shown.contains("::1"), "{shown}");
 
-    // Clients of IPv6 reach a container that has none.
+    // IPv6 clients can reach a container that has no IPv6 address.
     engine.must("docker network create four");
     engine.must(&format!("docker run -d --name four -h four --network four -p '[::1]:18093:80' {SERVE}"));
     assert_eq!(engine.served("[::1]:18093"), "four");
 
-    // Subnets are chosen too, and a network may have IPv6 alone.
+    // The engine picks an IPv6 subnet if none is given, and a network may be IPv6-only.
     engine.must("docker network create --ipv6 chosen");
     assert!(engine.must("docker network inspect -f '{{json .IPAM.Config}}' chosen").contains("\"fd"));
     engine.must("DOCKER_API_VERSION=1.48 docker network create --ipv4=false --ipv6 six");

@@ -15,7 +15,7 @@ static RULES: LazyLock<Vec<(Regex, &str)>> = LazyLock::new(|| {
         (r"(?m)(Up|Exited \(\d+\)) (Less than a second|About a minute|\d+ \w+)( ago)?", "$1 SPAN"),
         (r"(Less than a second|About a minute|\d+ (second|minute)s?) ago", "SPAN ago"),
         (r"on endpoint \S+ ", "on endpoint NAME "),
-        // Columns are as wide as what stands in them.
+        // Column widths depend on the contents.
         (r"  +", "  "),
         (r"Total reclaimed space: .*", "Total reclaimed space: N"),
     ];

@@ -45,7 +45,7 @@ fn without_advice(outcome: &str) -> String {
     let mut advised = false;
     for line in outcome.trim_end().lines() {
         let is_advice = ADVICE.iter().any(|start| line.starts_with(start));
-        // An empty line ends it.
+        // An empty line ends the advice.
         let ends = advised && line.trim_end() == "!";
         if !(is_advice || ends) {
             kept.push(line);

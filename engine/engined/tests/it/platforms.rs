@@ -29,7 +29,7 @@ fn two_platforms_are_pushed_as_one_index() {
     user.must(&format!("grep '\"containerimage.digest\": \"{digest}\"' metadata"));
     assert_eq!(user.must(&format!("{ARCH_IN}; arch_in $(cat id)")), "amd64 to amd64");
 
-    // The engine has both under the name, through a prune and a new tag.
+    // The engine keeps both platforms under the image's name, even after a prune and retagging.
     user.must(&format!("docker image prune -f; docker tag {app} {app}:again; docker push {app}:again"));
     assert_eq!(inspect(&format!("{app}:again")), index);
     let arm64 = format!("{ARCH_IN}; arch_in --pull never --platform linux/arm64 {app}");
@@ -37,7 +37,7 @@ fn two_platforms_are_pushed_as_one_index() {
     user.prints(&format!("docker push --platform linux/amd64 {app}"), false, &["pushed together"]);
     assert_eq!(user.must(&format!("docker rmi {app} {app}:again >&2; docker images -aq | wc -l")), "1");
 
-    // As a base, the other platform leaves the name alone, with both builders.
+    // With either builder, using the arm64 variant as a base image does not change which variant the name refers to.
     user.write("child/Dockerfile", &format!("FROM {app}\nLABEL child=yes\n"));
     user.must(&format!("docker pull {app}"));
     for builder in ["DOCKER_BUILDKIT=1", "DOCKER_BUILDKIT=0"] {
@@ -85,7 +85,7 @@ fn each_platform_has_its_own_files() {
 #[test]
 fn a_foreign_program_fails_with_the_cause_and_the_setting() {
     let Some(user) = Workstation::start(&[]) else { return };
-    // The header of an arm64 object file, which no emulator of this computer claims.
+    // The header of an arm64 object file, which matches no emulator registered on this computer.
     user.must(
         r"printf '\177ELF\2\1\1\0\0\0\0\0\0\0\0\0\1\0\267\0' >foreign; printf '#!/foreign\n' >script
           chmod +x foreign script",

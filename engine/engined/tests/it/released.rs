@@ -68,7 +68,8 @@ fn the_build_cache_of_b5a5d753_keeps_its_records_and_mounts() {
     let in_mount = user.must("docker run --rm $(docker build -q --target reader ../context) cat /kept");
     assert_eq!(Some(in_mount.as_str()), expected["files"].as_str().expect("a text").lines().next());
 
-    // That release cached some wrong results, so its steps must run once more. They write random numbers.
+    // The old release cached some wrong results, so its cached steps must run again. The steps write random numbers, so
+    // a rerun changes the output.
     let first = user.must("docker run --rm $(docker build -q ../context) cat /out/first");
     assert_ne!(first, in_mount);
 
@@ -146,7 +147,7 @@ fn differences(stored: &Value, found: &Value, place: &str, wrong: &mut Vec<Strin
             }
         }
         _ if stored == found => {}
-        // Nothing at all is as good as an empty list.
+        // Null counts as equal to an empty list.
         (Value::Array(items), Value::Null) if items.is_empty() => {}
         (Value::Object(fields), Value::Null) if fields.is_empty() => {}
         _ => wrong.push(format!("{place}: {stored} is now {found}")),
@@ -291,7 +292,7 @@ fn check_use(engine: &Engine, expected: &Value) {
     engine.must("docker start -a done");
     let new = engine.must("docker logs done 2>&1");
     assert!(new.starts_with(&old) && new.len() > old.len(), "{old}\n---\n{new}");
-    // One with volumes, which were mounted at another path then.
+    // This container has volumes, which were at another path when the sample was created.
     engine.must("docker start -a changed");
     let names: BTreeSet<String> =
         engine.must("docker run --rm -v papers:/v base:1 ls -A /v").lines().map(str::to_owned).collect();

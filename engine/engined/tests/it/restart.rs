@@ -10,7 +10,7 @@ const ROUNDS: usize = 12;
 #[test]
 fn a_restart_keeps_the_new_program() {
     let Some(engine) = set_up(&["busybox", "nsenter"]) else { return };
-    // It dies of SIGKILL only, so that the end and the new start follow each other closely.
+    // Only SIGKILL ends this program, so the new start follows the exit closely.
     engine.must("docker run -d --name again busybox sleep 999");
     engine.must("docker run -d --name bare --network none busybox sleep 999");
     for round in 0..ROUNDS {
@@ -49,7 +49,8 @@ fn a_stalled_download_does_not_hide_a_restarted_server() {
         docker run -d --name web --network net busybox sh -c 'echo up >/page; truncate -s 1G /large; exec httpd -f -h /'
         docker run -d --name client --network net busybox sleep 999",
     );
-    // Only from the inside: a packet of the new server would show the bridge where its address is now.
+    // Check from inside the container, because any packet from the new server would teach the bridge which port now has
+    // the server's address.
     let wait_for_server = || {
         eventually("it listens", || engine.shell("docker exec web netstat -ltn | grep :80").status.success());
     };

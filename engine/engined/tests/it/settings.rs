@@ -37,7 +37,7 @@ const EFFECTS: &[(&str, &str)] = &[
         docker image inspect -f '{{len .RootFS.Layers}}' one; docker run --rm one sh -c 'cat /a /b; ls /bin/nc || echo gone'",
         "2\na\nb\ngone",
     ),
-    // The engine's own score is not theirs.
+    // Containers do not inherit the engine's OOM score adjustment.
     ("docker run --rm busybox cat /proc/self/oom_score_adj", "0"),
     ("docker run --rm busybox cat /sys/class/net/eth0/mtu", "1400"),
     ("docker run --rm busybox grep nameserver /etc/resolv.conf", "nameserver 9.9.9.9"),
@@ -53,7 +53,7 @@ const EFFECTS: &[(&str, &str)] = &[
     ),
     ("docker run --rm busybox grep Seccomp: /proc/self/status", "Seccomp:\t0"),
     ("docker run -d --name main -p 8085:80 busybox sleep 999 && docker port main", "127.0.0.1:8085"),
-    // What the container may not gain, a program that joins it may not either.
+    // `no-new-privileges` also applies to a program started with `exec`.
     ("docker exec main grep NoNewPrivs /proc/self/status", "NoNewPrivs:\t1"),
     ("docker inspect -f '{{.HostConfig.LogConfig.Config}}' main", "map[max-size:5m]"),
     (
@@ -138,7 +138,7 @@ fn containers_end_with_the_engine_where_they_shall() {
     engine.import_busybox().expect("busybox is imported");
     engine.must("docker run -d --name plain --stop-timeout 1 busybox sleep 999");
     engine.must("docker run -d --name back --stop-timeout 1 --restart unless-stopped busybox sleep 999");
-    // It can only start after the one it is linked to.
+    // `linked` can start only after `back`, to which it is linked.
     engine
         .must("docker run -d --name linked --stop-timeout 1 --restart always --link back busybox sleep 999");
     let states = "docker inspect -f '{{.State.Status}}' plain back linked | xargs";
@@ -146,7 +146,7 @@ fn containers_end_with_the_engine_where_they_shall() {
     assert!(engine.log().lines().all(|line| !line.contains("did not end in time")));
     engine.start_again().expect("it starts again");
     eventually("the others are back", || equal!(engine.must(states), "exited running running"));
-    // One that was killed has not ended them; the next one does.
+    // A killed engine cannot stop its containers, so the next engine stops them.
     engine.must("docker start plain");
     engine.kill();
     engine.start_again().expect("it starts again");

@@ -16,7 +16,7 @@ fn a_loaded_image_outlives_a_power_cut_right_after_the_reply() {
     engine.start_again().unwrap();
     engine.must(&format!("{cd} && docker load -i image.tar && cp disk cut"));
     engine.kill();
-    // After a real reboot, a marker in `unsynced` would have its layer dropped.
+    // `rmdir` checks that `unsynced` is empty. After a real reboot, a layer with a marker there would be dropped.
     engine.mounted(&format!("{cd} && mount -o loop cut root && rmdir root/image/unsynced"));
     engine.start_again().unwrap();
     assert_eq!(engine.must("docker run --rm busybox echo whole"), "whole");

@@ -30,7 +30,7 @@ const LINGER: Duration = Duration::from_secs(5);
 
 /// Runs the resolver process. Its standard input is the listening socket.
 pub fn run(_args: Vec<OsString>) -> ExitCode {
-    // Started as /proc/self/exe, it would be listed as "exe".
+    // This process is started as /proc/self/exe, so it would otherwise be listed as "exe".
     let _ = rustix::thread::set_name(c"engine-dns");
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     match runtime.and_then(|runtime| runtime.block_on(Process::default().serve())) {
@@ -64,13 +64,14 @@ struct Served {
 impl Process {
     async fn serve(mut self) -> io::Result<()> {
         let listener = std::os::unix::net::UnixListener::from(io::stdin().as_fd().try_clone_to_owned()?);
-        // Fails unless it is a socket.
+        // This fails unless stdin is a socket.
         listener.local_addr()?;
         listener.set_nonblocking(true)?;
         let listener = UnixListener::from_std(listener)?;
         loop {
             if let Ok(accepted) = self.wait(SWEEP_INTERVAL, listener.accept()).await {
-                // A broken connection means that the engine died, which is what this process is for.
+                // A broken connection means that the engine died. That is not an error: this process exists to outlive
+                // the engine.
                 let _ = self.follow(accepted?.0).await;
                 self.containers.values_mut().for_each(|served| served.orphaned = true);
             }

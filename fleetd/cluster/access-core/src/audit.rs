@@ -96,7 +96,8 @@ impl Queue {
         } else if entry.action.starts_with("store: ") {
             room /= 2;
         }
-        // Two entries must not share a key, but a clock that is set back is believed.
+        // Two entries must not share a key, so keep the times increasing. If the clock was set back by a minute or
+        // more, accept the earlier time.
         if (0..MINUTE).contains(&(self.latest - entry.time)) {
             entry.time = self.latest + 1;
         }

@@ -11,7 +11,8 @@ pub fn applies(role: Role, path: &str) -> bool {
     let segments: Vec<&str> = path.split('/').skip(1).collect();
     match segments[..] {
         _ if role == Role::Admin => false,
-        // `docker service update` sends back what it has read.
+        // Redact services only for read-only users, because `docker service update` would write the redacted values
+        // back.
         ["services"] | ["services", _] => role == Role::Read,
         ["_ping" | "events" | "metrics"]
         | ["containers", _, .., "logs" | "stats"]
@@ -38,7 +39,7 @@ fn hide_field(name: &str, value: &mut Value) {
                 *variable = format!("{name}={HIDDEN}").into();
             }
         }
-        // Clients decode it as base64.
+        // Clients decode `Data` as base64, so it is emptied instead of being replaced by the placeholder.
         ("Data", Value::String(text)) => text.clear(),
         ("o" | "Output" | "HttpProxy" | "HttpsProxy", Value::String(text)) if !text.is_empty() => {
             *text = HIDDEN.into()

@@ -44,7 +44,8 @@ pub fn authorized_keys(present: &str, users: &Users, roots: &[String], now: i64)
             text += &format!("expiry-time=\"{date}\" {key} {id} {MARK}{}\n", user.terms.name);
         }
     }
-    // OpenSSH keeps the connections of an expired user. With this comment, a later removal still ends them.
+    // OpenSSH keeps an expired user's connections open. Leave a comment line in the file, so that removing the user
+    // later still ends those connections.
     for (id, user) in users.present.iter().filter(|(_, it)| it.valid_until <= now && !it.ssh_keys.is_empty())
     {
         text.insert_str(0, &format!("# expired: {id} {MARK}{}\n", user.terms.name));

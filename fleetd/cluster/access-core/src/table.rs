@@ -216,7 +216,7 @@ fn find(api: Api, method: &str, path: &str) -> Option<&'static Row> {
 }
 
 fn matches(pattern: &[&str], path: &[&str]) -> bool {
-    // A server that cleans its paths would find another route behind these.
+    // These segments are not names, because a server that normalises paths would resolve them to a different route.
     let is_name = |segment: &&str| !["", ".", ".."].contains(segment);
     match (pattern, path) {
         ([], []) => true,

@@ -120,7 +120,7 @@ impl Users {
     /// Adds the changes that only `other` has. If two records have the same version, the record in `self` wins.
     pub fn merge(&mut self, other: &Self) {
         self.removed.extend(other.removed.iter().cloned());
-        // One number that is not valid would keep the managers from signing any revocation list.
+        // A single invalid ID would prevent the managers from signing any revocation list.
         self.removed.retain(|id| is_id(id));
         for (id, user) in &other.present {
             if self.present.get(id).is_none_or(|own| own.version < user.version) {

@@ -82,7 +82,7 @@ impl Upload {
 
     fn check(&self) -> Result<(), String> {
         if !self.recipient.starts_with("age1") {
-            // It is not quoted, because it may be the private key.
+            // The message omits the value, which may be the private key.
             return Err("the recipient must be a public key that begins with `age1`, as \
                         `rmachine cluster backups keygen` prints it"
                 .into());

@@ -29,7 +29,7 @@ pub async fn add(client: &Client, now: i64, keep: usize) -> Result<()> {
     prepare()?;
     let name = names::file(now);
     snapshot::save(client, &Path::new(DIRECTORY).join(&name), make_room).await?;
-    // A power cut must not keep the deletions and lose the new name.
+    // Sync the new backup's name before deleting old backups, so that a power cut cannot lose both.
     File::open(DIRECTORY)?.sync_all().with_context(|| format!("could not sync {DIRECTORY}"))?;
     retention::expired(&list()?, &name, keep, disk()?.budget())
         .into_iter()

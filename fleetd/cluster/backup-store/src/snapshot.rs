@@ -47,7 +47,7 @@ pub(crate) async fn write(
     let stalled = || format!("the store sent no data for {} s", PIECE_TIMEOUT.as_secs());
     let refused = "the store does not give its data";
     let unwritten = "could not write the snapshot";
-    // The client's own calls want a member that has a leader.
+    // Use the gRPC client directly, because the methods of `Client` require a member that has a leader.
     let mut member = MaintenanceClient::new(client.channel()).max_decoding_message_size(MAX_PIECE);
     let response = timeout(PIECE_TIMEOUT, member.snapshot(SnapshotRequest {})).await.with_context(stalled)?;
     let mut pieces = response.context(refused)?.into_inner();

@@ -157,7 +157,8 @@ impl Node {
                 role if role == certified && !is_stale => self.with_certificate(),
                 Role::Manager if self.is_manager => vec![SignCertificate],
                 Role::Manager => vec![RequestCertificate],
-                // The leader has removed its member, unless the node was adding it just then.
+                // The leader has normally removed this node's member already. `Resign` covers the case where the node
+                // was adding its member at that moment.
                 Role::Worker => after(certified == Role::Manager, &[Resign], &[RequestCertificate]),
             },
             Observation::Issued { changes_role: false } => vec![UseCertificate],
@@ -171,7 +172,7 @@ impl Node {
             Observation::Member { member: Some(_), .. } | Observation::Promoted { is_member: true } => {
                 vec![PreferOwn, Report]
             }
-            // It is being demoted, or was demoted and promoted again before it noticed.
+            // The node is being demoted, or was demoted and promoted again before it noticed.
             Observation::Member { member: None, .. } | Observation::Promoted { is_member: false } => {
                 vec![ConfirmRole]
             }

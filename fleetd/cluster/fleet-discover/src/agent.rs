@@ -87,7 +87,7 @@ impl Agent<'_> {
     async fn run(mut self, mut machine: Machine, answer: watch::Sender<Answer>) {
         loop {
             if machine.peer.cluster.is_some() {
-                // fleetd follows the address of a member.
+                // Once the machine is in a cluster, fleetd tracks changes of its address.
                 machine.peer.address = hosted::settings::address().unwrap_or(machine.peer.address);
             }
             let own = machine.answer();
@@ -103,13 +103,15 @@ impl Agent<'_> {
             }
             answer.send_replace(own);
             if machine.stage == Stage::Done {
-                // The workstation may come for a new cluster's CA at any time.
+                // A manager keeps answering after the settings expire, because the workstation may fetch a new
+                // cluster's CA at any time.
                 let is_needed = !self.settings.is_expired() || answer.borrow().is_manager;
                 if !is_needed || self.settings.authority.is_some() || !Keys::default().path("ca.pem").exists()
                 {
                     return;
                 }
-                // Some services forget their entries. A member works without the service.
+                // Register again if the token service has forgotten this machine. A failure is harmless, because a
+                // member works without the service.
                 let _ = self.addresses(&machine).await;
                 tokio::time::sleep(IDLE_INTERVAL).await;
                 continue;
@@ -128,7 +130,7 @@ impl Agent<'_> {
     /// Performs one step and saves its result. An error says what the machine waits for.
     async fn advance(&mut self, mut machine: Machine) -> Result<Machine> {
         machine.stage = match machine.stage.clone() {
-            // An administrator has added it to a cluster in another way.
+            // An administrator has added this machine to a cluster in another way.
             Stage::Searching if is_configured() => Stage::Done,
             Stage::Searching => self.search(&mut machine).await?,
             Stage::Joining => {
@@ -211,7 +213,7 @@ impl Agent<'_> {
         hex::decode_to_slice(fingerprint, &mut token.authority)
             .context("the cluster's fingerprint is not valid")?;
         let mut failure = anyhow!("waiting for a member of the cluster to answer");
-        // One by one, so that a false entry in the list cannot end the attempt.
+        // Try the members one by one, so that a false entry in the list cannot end the attempt.
         for member in self.members(machine, fingerprint).await? {
             let order = JoinOrder {
                 members: &[format!("{member}:{FLEET_PORT}")],

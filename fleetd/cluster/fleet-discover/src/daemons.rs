@@ -44,7 +44,7 @@ pub(crate) async fn start_first_manager(settings: &Settings, machine: &Machine) 
     let token = TokenRecord::create(&authority, MemberRole::Worker, secret_and_nonce, Some(expires), None);
     let config = kv_client::Config::new([format!("https://{}", OWN_PORTS.clients)]).with_tls(tls()?);
     let registry = Registry::new(kv_client::Client::new(config)?, fleet_registry::DEFAULT_PREFIX);
-    // Only if there is none, so that a repetition does not undo a rotation.
+    // Store the token only if none exists, so that repeating this step does not undo a token rotation.
     registry.put_token(MemberRole::Worker, &token, 0).await.context("waiting for the store")?;
     start_fleet(machine, &[Ipv4Addr::LOCALHOST]).await
 }

@@ -57,11 +57,12 @@ impl Machine {
         let id = if has_disk {
             hex::encode(rand::random::<[u8; 16]>())
         } else {
-            // It returns as the same worker after each boot.
+            // A diskless machine derives its ID, so that it returns as the same worker after each boot.
             let text = format!("{} {address}", settings.cluster);
             hex::encode(&ring::digest::digest(&ring::digest::SHA256, text.as_bytes()).as_ref()[..16])
         };
-        // Several machines may have got one name from DHCP or from the config, and a cluster admits a name once.
+        // Several machines may have got the same name from DHCP or from the config, but names in a cluster must be
+        // unique.
         let given = nix::unistd::gethostname()?.to_string_lossy().into_owned();
         let stem = given.split('.').next().filter(|label| *label != "localhost").unwrap_or(&settings.cluster);
         let name = format!("{stem:.56}-{id:.6}");
@@ -83,7 +84,7 @@ impl Machine {
     pub(crate) fn answer(&self) -> Answer {
         let mut peer = self.peer.clone();
         let mut is_manager = false;
-        // fleetd may have changed the role or the CA since.
+        // fleetd may have changed the role or the CA since the machine joined.
         if let (Some(cluster), Ok(credentials)) = (&mut peer.cluster, Keys::default().load()) {
             *cluster = swarm_node::fingerprint(&credentials.issuer);
             is_manager = credentials.issuer_key.is_some();
@@ -96,7 +97,7 @@ impl Machine {
 /// Returns this machine's address. If the settings list one of this host's addresses, that address is used. Otherwise,
 /// the result is the source address with which the host reaches the listed machines or the token service.
 pub(crate) async fn own_address(settings: &Settings) -> Result<Ipv4Addr> {
-    // This only looks up the route.
+    // Connecting a UDP socket sends nothing; it only looks up the route.
     let source_for = |address: &Ipv4Addr| {
         let socket = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0)).ok()?;
         socket.connect((*address, PORT)).and_then(|()| socket.local_addr()).ok().map(|own| own.ip())

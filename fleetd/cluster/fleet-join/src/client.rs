@@ -323,7 +323,7 @@ async fn send(
         .and_then(|reply| reply["error"]["message"].as_str().map(str::to_owned))
         .filter(|message| !message.is_empty())
         .unwrap_or_else(|| status.to_string());
-    // A store that does not answer may answer another member; a refusal is the cluster's.
+    // If this member cannot reach the store, another member might. A refusal, however, holds for the whole cluster.
     if status.is_server_error() || status == StatusCode::NOT_FOUND {
         return Err(Attempt::TryNext(message));
     }

@@ -95,7 +95,7 @@ impl TokenRecord {
     /// # Errors
     /// The token is unknown, rotated or expired.
     pub fn check(&self, secret: &Secret, now: OffsetDateTime) -> Result<(), TokenRefusal> {
-        // Comparing digests gives away nothing about the secret, however long it takes.
+        // Digests are compared, so the comparison's timing reveals nothing about the secret.
         let shown = secret.digest();
         if shown != self.digest {
             let rotated = self.retired.contains(&shown);

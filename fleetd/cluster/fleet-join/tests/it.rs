@@ -61,7 +61,7 @@ fn an_authority_is_what_it_was_after_reading_it_back() {
     assert!(refused.to_string().contains("does not belong"), "{refused}");
     let (request, _) = signed(&authority, &[]);
     let mut damaged = request.request.clone();
-    // Within the public key or the signature: what is read no longer proves that the key is held.
+    // Damage the public key or the signature, so that the request no longer proves possession of the key.
     let at = damaged.len() / 2;
     let other = if damaged.as_bytes()[at] == b'A' { "B" } else { "A" };
     damaged.replace_range(at..=at, other);

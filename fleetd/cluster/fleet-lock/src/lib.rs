@@ -64,7 +64,7 @@ impl<'a> Coordinator<'a> {
 /// # Errors
 /// Fails if the store does not answer.
 pub async fn is_drained_by_operator(registry: &Registry, machine: &str) -> Result<bool, RegistryError> {
-    // A restart is recorded before its drain begins and until it has ended, so the drain is read last.
+    // A restart's record exists from before its drain begins until after the drain ends, so the drain is read last.
     let stored = registry.client().get(key(registry, "restarts")).await?.unwrap_or_default();
     let restarts: Vec<restart::Restart> = serde_json::from_slice(&stored.value).unwrap_or_default();
     if restarts.iter().any(|restart| restart.drains && restart.holder.client.id == machine) {

@@ -60,12 +60,13 @@ impl Coordinator<'_> {
         lock.check_free(&client.id)?;
         let cluster = self.registry.snapshot().await?;
         let slots = self.slots()?;
-        // A time that a clock ahead of ours has written would lengthen the wait.
+        // Reset a start time that is in the future. It came from a clock that is ahead of ours, and would lengthen the
+        // wait.
         let ahead = lock.restart_of(client).filter(|restart| restart.holder.since > self.now);
         let was_ahead = ahead.map(|restart| restart.holder.since = self.now).is_some();
         let known = lock.restart_of(client).cloned();
         let restart = known.clone().unwrap_or_else(|| Restart::new(client, &cluster, slots, self.now));
-        // On every request: another member may fail while this machine drains.
+        // Check the quorum on every request, because another member may fail while this machine drains.
         if let Some(address) = &restart.address {
             let restarting: Vec<&str> =
                 lock.restarts.value.iter().filter_map(|other| other.address.as_deref()).collect();

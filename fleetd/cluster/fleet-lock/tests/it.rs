@@ -201,7 +201,7 @@ async fn the_next_machine_waits_for_a_swarm_task_that_could_not_move() {
     cluster.swarm = None;
     assert_eq!(cluster.unlock("b").await, "503 unhealthy");
 
-    // As 0.3.0 writes it.
+    // Rewrite the record in the format of release 0.3.0, which has no `slots`.
     let store = cluster.registry.client();
     let key = "/f/update/restarts";
     let mut restarts: Value = serde_json::from_slice(&store.get(key).await.unwrap().unwrap().value).unwrap();

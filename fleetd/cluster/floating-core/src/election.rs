@@ -273,7 +273,7 @@ impl Election {
         if announces {
             messages.push(Message::Announce);
         }
-        // The holder's probe finds a host that has got the address since.
+        // The holder probes too, to detect another host that has acquired the address in the meantime.
         if is_searching || announces {
             messages.push(Message::Probe);
         }

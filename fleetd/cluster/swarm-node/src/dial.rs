@@ -31,10 +31,10 @@ pub fn client(
     own: watch::Receiver<Option<Ports>>,
     others: watch::Receiver<Vec<SocketAddr>>,
 ) -> Result<Client, ConfigError> {
-    // `http` leaves TLS to the dialer.
+    // The scheme is `http` because the dialer handles TLS itself.
     let slots = Config::new((0..SLOTS).map(|slot| format!("http://manager:{slot}")));
     let mut config = Config { request_timeout, ..slots.with_tls(tls.clone()) };
-    // It includes the handshake, and leaves a request time for two more members.
+    // The connect timeout includes the TLS handshake. It is short enough for a request to try two more members.
     config.connect_timeout = config.connect_timeout.max(request_timeout * 2 / 5);
     let was_reached = Arc::new(AtomicBool::new(false));
     config.dialer = Some(Dialer::new(move |_, slot| {

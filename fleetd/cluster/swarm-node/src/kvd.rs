@@ -91,7 +91,8 @@ impl Launcher {
         let ports = free_ports().context("the loopback interface has no free port")?;
         let mut command = self.command(ports);
         if force_new_cluster {
-            // The store may be a backup. Watchers that are ahead of it then find their revision compacted.
+            // The store may have been restored from a backup. With the bump, watchers that are ahead of the backup find
+            // their revision compacted.
             command.args(["--force-new-cluster", "--bump-revision=1000000000"]);
         }
         let mut child =

@@ -47,7 +47,8 @@ pub async fn choose_again(
             .iter()
             .all(|ip| ip.is_unspecified() || host.contains(ip))
     };
-    // The first choice wins: another interface may have been up before its own.
+    // Prefer the addresses that were chosen first. The node may have left them only because another interface came up
+    // sooner.
     if let Some(usable) = [choice.first, present].into_iter().find(is_usable) {
         return Some(usable);
     }

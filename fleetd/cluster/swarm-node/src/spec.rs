@@ -29,7 +29,7 @@ pub fn new_swarm(request: &EntryRequest) -> Result<Swarm, ApiError> {
             "Datapath port number is not in valid range (1024-49151) : {data_path_port}"
         )));
     }
-    // Docker shows the default pool where none was sent, and none where an empty list was.
+    // Docker shows the default pool if the request omits the list, and no pool if the list is empty.
     let pools = request.default_addr_pool.clone().unwrap_or_else(|| vec!["10.0.0.0/8".into()]);
     check_pools(&pools, subnet_size).map_err(ApiError::bad_request)?;
     let now = SystemTime::now().into();

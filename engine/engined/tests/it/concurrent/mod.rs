@@ -66,7 +66,7 @@ fn start_engine() -> Engine {
     let place = if env::var_os("RACE_ON_DISK").is_some() { "root" } else { "exec/root" };
     let flag = format!("--data-root={}", dir.path().join(place).display());
     let engine = Engine::start_in(dir, &program, &[&flag], "{}").expect("the engine starts");
-    // Records of networks stay on disk: their syncs are the time in which another request comes between.
+    // Keep the network records on a real disk, because their slow syncs give other requests time to interleave.
     let dir = engine.dir.path().display();
     engine.mounted(&format!("cd {dir} && cp -a {place}/network . && mount --bind network {place}/network"));
     engine.import_busybox().expect("busybox is imported");
@@ -151,13 +151,14 @@ fn judge(
         if !was_killed {
             return Err(format!("{step:?} got no answer"));
         }
-        // Its signal may be on its way, and the state must hold still.
+        // An unanswered stop may have sent its signal. Complete the stop, so that the state does not change while it is
+        // observed.
         if let Step::Stop(key) = step {
             Client::of(engine).send("POST", &format!("/containers/{}/stop?t=0", before.ids[key]), &[]);
         }
     }
     if was_killed {
-        // They may rest on a reservation that ended with the engine.
+        // Ignore refused steps, because a refusal may be due to a reservation that was lost when the engine was killed.
         steps.retain(|(_, outcome)| *outcome != Outcome::Refused);
     }
     let after = observe::state(engine)?;

@@ -100,7 +100,7 @@ fn holds_up(failed: &Step, refused: &Step) -> bool {
 }
 
 fn has_order(before: &Objects, steps: &[&(Step, Outcome)], after: &Objects) -> bool {
-    // Each a state, and the steps that are left.
+    // Each entry is a state and the steps that remain to be applied.
     let mut open = vec![(before.clone(), BTreeSet::from_iter(0..steps.len()))];
     let mut seen = HashSet::new();
     while let Some((objects, left)) = open.pop() {

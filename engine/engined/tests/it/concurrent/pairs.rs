@@ -86,7 +86,7 @@ fn no_removal_takes_what_a_build_has_just_pulled() {
     ));
     engine.must("docker push 127.0.0.1:5000/base");
     let context = std::fs::read(dir.join("context")).expect("it was written");
-    // On one CPU, a removal that the end of a pull wakes often runs before the build goes on.
+    // The end of a pull wakes any waiting removal. On a single CPU, that removal often runs before the build continues.
     engine.shell(&format!("taskset -ap 1 {}", engine.pid()));
     let build = |version| {
         let built = client.send("POST", &format!("/build?version={version}"), &context).expect("an answer");
@@ -102,7 +102,7 @@ fn no_removal_takes_what_a_build_has_just_pulled() {
                         "/images/prune?filters=%7B%22dangling%22:%5B%22false%22%5D%7D",
                         &[],
                     ),
-                    // These wait for the pull, and so come right after it.
+                    // These removals wait for the pull, and so run right after it.
                     _ => client.send("DELETE", "/images/127.0.0.1:5000/base", &[]),
                 };
             }
@@ -118,7 +118,7 @@ fn a_link_that_is_removed_during_a_start_is_gone_afterwards() {
         let parent = create(&client, "sleep 600", json!({ "Links": ["db:database"] }));
         thread::scope(|scope| {
             scope.spawn(|| client.must("POST", &format!("{parent}/start")));
-            // Each round meets another step of the start.
+            // Vary the delay, so that the removal hits a different step of the start in each round.
             thread::sleep(Duration::from_millis(2 * round));
             client.must("DELETE", &format!("{parent}/database?link=1"));
         });

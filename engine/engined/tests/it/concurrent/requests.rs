@@ -199,7 +199,8 @@ pub(super) fn steps(
             ids.insert(*key, text(&answer.json()["Id"]));
         }
     }
-    // A prune may rest on a disconnect that was never saved.
+    // If the engine was killed, a prune may have depended on a disconnect that was never saved, so model it as a plain
+    // removal.
     let all_answered = exchanges.iter().all(|(_, answer)| answer.is_some());
     let prune_network: fn(String) -> Step =
         if all_answered { Step::PruneNetwork } else { Step::RemoveNetwork };

@@ -23,7 +23,7 @@ fn a_pod_continues_after_a_kill_between_any_two_calls() {
 fn at_any_moment_of_a_call_nothing_runs_twice_and_nothing_is_left() {
     let Some(node) = Node::start(&[]) else { return };
     let mut kubelet = Kubelet { node, kill_after: None, interrupted: 0 };
-    // From half a millisecond to about 50.
+    // The delay grows from 0.5 ms to about 50 ms.
     for round in 0..48 {
         kubelet.kill_after = Some(Duration::from_micros(500).mul_f64(1.1_f64.powi(round)));
         eprintln!("killing after {:?}", kubelet.kill_after);

@@ -98,7 +98,7 @@ fn a_pod_lives_as_kubelet_expects() {
     let ready = PodSandboxFilter { state: Some(StateValue::default()), ..Default::default() };
     assert_eq!(node.pods(ready), [other.as_str()]);
     assert!(node.create(&pod, "true", |_| {}).unwrap_err().is(Code::FailedPrecondition));
-    // The port is free again. A sandbox that fails late leaves nothing either.
+    // The port is free again. A sandbox that fails late in its setup also leaves nothing behind.
     let successor = node.pod(publish);
     let broken = node
         .pod_request(|it| drop(it.linux.get_or_insert_default().sysctls.insert("net.no".into(), "1".into())));
@@ -125,7 +125,7 @@ fn containers_share_the_namespaces_that_they_ask_for() {
     let target = node.launch(&pod, "exec sleep 300", |_| {});
     let script = "until grep -x sleep /proc/1/comm; do sleep 0.1; done";
     assert_eq!(node.run(&pod, script, pids(NamespaceMode::Target, &target)), "sleep");
-    // What a container leaves in the pod's namespace ends with it.
+    // Processes that a container leaves in the pod's PID namespace end with the container.
     assert_eq!(node.run(&pod, "sleep 301 & cat /proc/1/comm", pids(NamespaceMode::Pod, "")), "pause");
     eventually("the orphan is gone", PATIENCE, || {
         node.run(&pod, "pidof sleep", pids(NamespaceMode::Pod, "")).is_empty()

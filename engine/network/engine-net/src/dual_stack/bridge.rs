@@ -15,7 +15,7 @@ pub fn ensure(network: &Network) -> Result<(), NetError> {
         if network.foreign_bridge {
             return Err(NetError::NoBridge(name.clone()));
         }
-        // A fixed address, else it changes as containers come and go.
+        // Give the bridge a fixed MAC address. Otherwise the address changes as containers come and go.
         let gateway = network.pools().find_map(|pool| pool.gateway);
         let mac = gateway.and_then(|gateway| parse_mac(&mac_of(gateway))).unwrap_or([2, 0x42, 0, 0, 0, 1]);
         route::unless_there(socket.batch(&mut [route::add_bridge(name, network.mtu, mac)]))?;
@@ -99,7 +99,7 @@ pub fn enable_forwarding6() -> Result<(), NetError> {
 }
 
 pub(crate) fn set_sysctl(path: &str, value: &str) -> Result<(), NetError> {
-    // Only what differs is written: /proc/sys may be read-only and right.
+    // Skip the write if the value is already correct, because /proc/sys may be read-only.
     if std::fs::read_to_string(path).is_ok_and(|current| current.trim() == value) {
         return Ok(());
     }

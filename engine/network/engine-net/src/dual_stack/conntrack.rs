@@ -106,7 +106,7 @@ fn forget_where(
             if let Some(zone) = find(ZONE) {
                 message.attribute(ZONE, zone);
             }
-            // A number in network order.
+            // The status is big-endian, so its low bits are in the last byte.
             let is_answered =
                 find(STATUS).and_then(|bits| bits.last()).is_none_or(|low| low & SEEN_REPLY != 0);
             all.push((Connection { client, called, server }, is_answered, message));
@@ -117,7 +117,7 @@ fn forget_where(
     // The answers to a batch must fit into the socket's buffer.
     for part in deletions.chunks_mut(1000) {
         match socket.batch(part) {
-            // It ended by itself meanwhile.
+            // The connection's entry has expired in the meantime.
             Err(error) if error.errno() == Some(libc::ENOENT) => {}
             done => done?,
         }

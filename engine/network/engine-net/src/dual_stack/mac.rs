@@ -25,7 +25,7 @@ pub(crate) fn parse_mac(text: &str) -> Option<[u8; 6]> {
     for byte in &mut mac {
         *byte = u8::from_str_radix(parts.next().filter(|part| part.len() == 2)?, 16).ok()?;
     }
-    // A multicast address would be refused later, with less to go by.
+    // Reject a multicast address here. It would be refused later anyway, with a less helpful error.
     (parts.next().is_none() && mac[0] & 1 == 0).then_some(mac)
 }
 

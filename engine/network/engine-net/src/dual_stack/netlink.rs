@@ -129,7 +129,7 @@ impl Socket {
         let fd = unsafe { OwnedFd::from_raw_fd(fd) };
         let timeout = libc::timeval { tv_sec: 10, tv_usec: 0 };
         set_option(&fd, libc::SOL_SOCKET, libc::SO_RCVTIMEO, &timeout)?;
-        // Refusals come without a copy of what was sent.
+        // `NETLINK_CAP_ACK`: error replies omit the copy of the request.
         set_option(&fd, 270, 10, &1i32)?;
         let bytes = BUFFER;
         // A transaction must fit into one send, whatever the host's limit for buffers is.
@@ -141,8 +141,9 @@ impl Socket {
 
     /// Joins a multicast group and makes the socket non-blocking.
     pub(crate) fn subscribe(self, group: i32) -> io::Result<OwnedFd> {
-        // Without an address of its own a socket is passed over.
-        // SAFETY: all-zero is a valid address: the kernel chooses.
+        // An unbound socket receives no multicast messages.
+        //
+        // SAFETY: all-zero is a valid address, which lets the kernel choose the port ID.
         let mut address: libc::sockaddr_nl = unsafe { std::mem::zeroed() };
         address.nl_family = libc::AF_NETLINK as u16;
         let length = size_of::<libc::sockaddr_nl>() as libc::socklen_t;

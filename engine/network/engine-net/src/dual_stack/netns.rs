@@ -48,7 +48,7 @@ impl Netns {
             check(unsafe { libc::unshare(libc::CLONE_NEWNET) })?;
             let file = File::open("/proc/thread-self/ns/net")?;
             bind_mount(Path::new("/proc/thread-self/ns/net"), path)?;
-            // For interfaces to come. Not every kernel has IPv6 to turn off.
+            // Disable IPv6 on interfaces that are added later. This fails on a kernel without IPv6.
             let _ = std::fs::write("/proc/sys/net/ipv6/conf/default/disable_ipv6", "1");
             Ok((file, Socket::open(libc::NETLINK_ROUTE)?))
         });
@@ -112,8 +112,8 @@ impl Netns {
             .ok_or_else(|| NetError::NoBridge(network.bridge.clone()))?;
         let port = BridgePort { bridge, mtu: network.mtu, hairpin: bridged_packets_are_filtered(false) };
         self.add_interface(&mut host, port, endpoint)?;
-        // A port passes IPv6 on without having it. With it, each port has routes of its own, and the kernel walks
-        // all of them whenever one port changes. Not every kernel has IPv6 to turn off.
+        // A bridge port forwards IPv6 packets even with IPv6 disabled. With IPv6 enabled, each port has its own routes,
+        // and the kernel walks all of them whenever one port changes. The write fails on a kernel without IPv6.
         let _ =
             std::fs::write(format!("/proc/sys/net/ipv6/conf/{}/disable_ipv6", endpoint.host_interface), "1");
         self.configure_or_delete(&mut host, port, endpoint, routes)
@@ -177,7 +177,7 @@ impl Netns {
         let mut batch = Vec::with_capacity(5);
         batch
             .extend(endpoint.addresses().map(|(address, prefix)| route::add_address(index, address, prefix)));
-        // Without an address of its own, the interface has IPv6 off.
+        // IPv6 is disabled on the interface unless the endpoint has an IPv6 address.
         let local = endpoint.link_local.iter().filter(|a| a.is_ipv4() || endpoint.address6.is_some());
         batch.extend(local.map(|a| route::add_address(index, *a, if a.is_ipv4() { 16 } else { 64 })));
         batch.push(route::set_up(&endpoint.interface));
@@ -224,7 +224,8 @@ impl Netns {
         let ipv4 = endpoint.address.map(|_| format!("/proc/sys/net/ipv4/conf/{name}/arp_notify"));
         let ipv6 = endpoint.address6.map(|_| format!("/proc/sys/net/ipv6/conf/{name}/ndisc_notify"));
         self.enter(|| ipv4.iter().chain(&ipv6).try_for_each(|path| bridge::set_sysctl(path, "1")))?;
-        // The kernel now sends both whenever the MAC address is set, even to the same value.
+        // With these sysctls, the kernel sends both announcements whenever the MAC address is set, even to the same
+        // value.
         let mac = parse_mac(&endpoint.mac).ok_or_else(|| NetError::BadMac(endpoint.mac.clone()))?;
         let mut set_mac = route::set_up(name);
         set_mac.attribute(libc::IFLA_ADDRESS, &mac);
@@ -244,7 +245,7 @@ impl Netns {
     pub fn set_default_route(&self, ipv6: bool, gateway: Option<IpAddr>) -> Result<(), NetError> {
         let mut inside = self.lock();
         match inside.batch(&mut [route::delete_default_route(ipv6)]) {
-            // No route, or no such family.
+            // A missing route or an unsupported address family is not an error.
             Err(error)
                 if !matches!(error.errno(), Some(libc::ESRCH | libc::EAFNOSUPPORT | libc::EOPNOTSUPP)) =>
             {

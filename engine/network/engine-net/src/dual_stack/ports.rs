@@ -94,7 +94,8 @@ impl Ports {
         for port in range.unwrap_or_else(ephemeral).filter(|port| !avoided.contains(port)) {
             let others = held.get(&(protocol, port)).map(Vec::as_slice).unwrap_or_default();
             let sockets = ips.iter().map(|ip| {
-                // One on all addresses clashes too: that the kernel reports.
+                // A reservation on the wildcard address conflicts too, but the kernel reports that when the socket is
+                // bound.
                 if others.iter().any(|other| other.ip == *ip) {
                     return Err(NetError::PortAllocated { ip: *ip, port });
                 }
@@ -120,7 +121,7 @@ impl Ports {
         let mut all = self.lock();
         if let Some(held) = all.get_mut(&(protocol, port)).and_then(|all| all.iter_mut().find(|h| h.ip == ip))
         {
-            // The old one goes first: both would take from one queue.
+            // Stop the old relay first, or both relays would read from the same socket.
             held.relay = None;
             held.relay = Some(Relay::start(&held.socket, target)?);
         }

@@ -11,7 +11,8 @@ use crate::dual_stack::route::link_header;
 
 /// Waits until a bridge forwards to its new port.
 pub(crate) fn wait_for_port(socket: &mut Socket, port: &str, bridge: u32) -> Result<(), NetlinkError> {
-    // In this order: since Linux 6.8 the query completes the pending work, and the port gives the bridge its carrier.
+    // Query the port before the bridge. Since Linux 6.8, a query completes the link's pending state change, and the
+    // bridge gets its carrier from the port.
     wait(|| {
         Ok(is_running(socket, link_query(0).text(libc::IFLA_IFNAME, port))?
             && is_running(socket, &mut link_query(bridge))?)

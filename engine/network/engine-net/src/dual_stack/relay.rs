@@ -60,7 +60,8 @@ impl Drop for Relay {
 
 async fn carry_connections(listener: TcpListener, target: SocketAddr) {
     let mut open = JoinSet::new();
-    // Only for its reserve of descriptors: clients of a container must not take the engine's last ones.
+    // The limit serves only to keep file descriptors in reserve, so that a container's clients cannot use up the
+    // engine's descriptors.
     let limit = Limit::new("published port", usize::MAX);
     loop {
         while open.try_join_next().is_some() {}
@@ -72,7 +73,7 @@ async fn carry_connections(listener: TcpListener, target: SocketAddr) {
                 if let Ok(permit) = limit.admit(&client) {
                     open.spawn(carry_connection(client, target, permit));
                 }
-                // Lets it open its second socket before the next client is counted.
+                // Let the new task open its socket to the container before the next client is admitted.
                 tokio::task::yield_now().await;
             }
             Err(_) => tokio::time::sleep(PAUSE).await,
@@ -84,7 +85,7 @@ async fn carry_connection(mut client: TcpStream, target: SocketAddr, _permit: Pe
     let connected = tokio::time::timeout(CONNECT, TcpStream::connect(target)).await;
     let Ok(Ok(mut container)) = connected else { return };
     let _ = (client.set_nodelay(true), container.set_nodelay(true));
-    // How it ends is for the two ends to know.
+    // An error here concerns only the client and the container.
     let _ = tokio::io::copy_bidirectional(&mut client, &mut container).await;
 }
 
@@ -131,7 +132,7 @@ async fn carry_answers(container: Arc<UdpSocket>, socket: Arc<UdpSocket>, client
     loop {
         match tokio::time::timeout(IDLE, container.recv(&mut buffer)).await {
             Ok(Ok(length)) => drop(socket.send_to(&buffer[..length], client).await),
-            // The container does not listen yet, or no more; the client may try again.
+            // The container is not listening at the moment. The client may try again.
             Ok(Err(error)) if error.kind() == io::ErrorKind::ConnectionRefused => {}
             Ok(Err(_)) | Err(_) => return,
         }

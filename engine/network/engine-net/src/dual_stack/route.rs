@@ -149,7 +149,8 @@ pub(crate) fn add_address(index: u32, address: IpAddr, prefix: u8) -> Message {
     header[0] = family(address);
     header[1] = prefix;
     if address.is_ipv6() {
-        // The engine gives each address out once. So it serves at once, without a second of duplicate detection.
+        // The engine assigns unique addresses, so skip duplicate address detection, which would delay their use by a
+        // second.
         header[2] = libc::IFA_F_NODAD as u8;
     }
     header[4..8].copy_from_slice(&index.to_ne_bytes());
@@ -243,7 +244,7 @@ pub(crate) fn addresses(socket: &mut Socket, index: Option<u32>) -> Result<Vec<(
             return;
         }
         let value = |wanted| attributes(rest).find(|(kind, _)| *kind == wanted).map(|(_, value)| value);
-        // IPv6 has the address under one name, IPv4 its own under another.
+        // The local address is in `IFA_LOCAL` for IPv4 and in `IFA_ADDRESS` for IPv6.
         let own = value(libc::IFA_LOCAL).or_else(|| value(libc::IFA_ADDRESS)).and_then(address_of);
         found.extend(own.filter(|a| !is_link_local(*a)).map(|address| (address, head[1])));
     })?;
@@ -260,7 +261,8 @@ pub(crate) fn routed_subnets(socket: &mut Socket) -> Result<Vec<crate::dual_stac
     let mut message = Message::new(libc::RTM_GETROUTE, DUMP, &[0; 12], "list routes");
     socket.dump(&mut message, |_, body| {
         let (Some(head), Some(rest)) = (body.get(..12), body.get(12..)) else { return };
-        // Prefix length, the main table, and unicast only, but for the range that is kept for pods.
+        // Skip default routes and routes outside the main table. Skip non-unicast routes too, except the route that
+        // reserves the pods' range.
         if head[1] == 0 || head[4] != 254 || (head[7] != 1 && head[5] != POD_ROUTES) {
             return;
         }

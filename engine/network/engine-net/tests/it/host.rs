@@ -84,7 +84,7 @@ fn rules_decide_as_those_of_iptables_do() {
         load(&file(case), ipv6);
         let ours = outcomes();
         load(&file(""), ipv6);
-        // The list of `recent` is shared by its name.
+        // Rules with the same `--name` share their `recent` list, so use a fresh name.
         load_with_iptables(&rig, &file(&case.replace("--name a", "--name b")), ipv6);
         assert_eq!(ours, outcomes(), "{case}");
         load_with_iptables(&rig, &file(""), ipv6);
@@ -113,7 +113,7 @@ fn containers_work_behind_a_closed_host_and_docker_user_restricts_their_ports() 
     web.request(WORLD, 80).expect("a container reaches the world");
     assert!(other.request(WORLD, 80).is_err(), "the policy holds for other bridges");
 
-    // As the engine does with a workstation's name server.
+    // Redirect DNS traffic, as the engine does for a workstation's name server.
     load("*nat\n-A PREROUTING -p tcp --dport 53 -j REDIRECT --to-ports 23\nCOMMIT\n", false);
     assert!(web.request(WORLD, 53).is_ok() && rig.world.request(HOST, 53).is_err());
 

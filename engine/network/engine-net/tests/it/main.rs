@@ -118,7 +118,7 @@ async fn ports_come_and_go_one_by_one() {
     assert!(rig.world.request(rig::HOST, 8080).is_err(), "closed");
     rig.world.request(rig::HOST, 8081).expect("the other stays");
     assert!(firewall.intact().unwrap());
-    // Flushed from outside: the next change restores all.
+    // After another program flushes the ruleset, the next change restores all the rules.
     rig::run("nft", &["flush", "ruleset"]);
     firewall.change(&Openings::default(), &first).unwrap();
     for port in [8080, 8081] {
@@ -405,6 +405,6 @@ async fn connecting_is_fast() {
     let start = Instant::now();
     firewall.change(&Openings::default(), &one).unwrap();
     println!("one more: {:?}", start.elapsed());
-    // Far above what even a busy machine needs; deleting a veth by hand would show.
+    // The limit is far above what even a busy machine needs, but explicitly deleting a veth would show in the timing.
     assert!(times[10].0 < Duration::from_millis(500), "{:?}", times[10]);
 }

@@ -208,7 +208,7 @@ fn only_nodes_and_trusted_hosts_are_heard() {
     rig::run("nsenter", &[&world, "ip", "addr", "add", "192.0.2.66/24", "dev", "eth0"]);
     rig::run("nsenter", &[&world, "ip", "addr", "add", "2001:db8::66/64", "dev", "eth0", "nodad"]);
     for [host, node, stranger] in families {
-        // Ours, and that of another program on the same port.
+        // Create two overlays on the same port: ours, and one that stands for another program's.
         let [ours, foreign] = [SETTINGS.vni, 42].map(|vni| {
             let path = |name| rig.dir.path().join(format!("{name}-{host}-{vni}"));
             let mut overlay = Overlay::create(&path("overlay"), Settings { vni, ..SETTINGS }).unwrap();

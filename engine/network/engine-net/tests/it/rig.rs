@@ -125,7 +125,7 @@ impl Rig {
 impl Host {
     /// Listens on `port`, and replies to each client with the client's address.
     pub(crate) fn serve(&self, port: u16) {
-        // Of both families.
+        // This socket accepts both IPv4 and IPv6.
         let listener = self.namespace.run(|| TcpListener::bind((Ipv6Addr::UNSPECIFIED, port))).unwrap();
         std::thread::spawn(move || {
             while let Ok((mut client, peer)) = listener.accept() {

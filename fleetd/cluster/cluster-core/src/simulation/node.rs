@@ -11,12 +11,12 @@ use crate::{Kind, Role, members, roles};
 pub(super) struct Node {
     pub(super) name: String,
     pub(super) kind: Kind,
-    // In the store.
+    // State in the store.
     pub(super) desired: Option<Role>,
     pub(super) assigned: Option<Role>,
     pub(super) is_listed: bool,
     pub(super) is_revoked: bool,
-    // On its disk.
+    // State on the node's disk.
     pub(super) certified: Role,
     pub(super) is_stale: bool,
     pub(super) has_ca_key: bool,
@@ -24,7 +24,7 @@ pub(super) struct Node {
     /// The id of the member whose data the node holds.
     pub(super) data: Option<u64>,
     pub(super) is_gone: bool,
-    // In its memory.
+    // State in the node's memory.
     pub(super) is_up: bool,
     pub(super) is_prepared: bool,
     pub(super) pass: Option<Pass>,
@@ -139,7 +139,7 @@ impl World {
             Enlist => node.is_listed = true,
             AddLearner => {
                 self.change(&members::add_node(&self.members, &url(at)))?;
-                // A crash comes before the node has stored that it was added.
+                // A crash at this step happens before the node has recorded that it was added.
                 if self.nodes[at].kind == Kind::Standalone && self.crash_after != Some(0) {
                     self.nodes[at].store = Store::Added;
                 }
@@ -195,7 +195,8 @@ impl World {
         require(self.jobs.iter().all(|job| job.cause != Cause::Leave(at)))?;
         let Some(failure) = self.nodes[at].notice.take() else {
             let others = if self.reaches_store(at) { self.other_managers(at) } else { Vec::new() };
-            // Each attempt follows a pause, or the stopping of tasks.
+            // Before each attempt, a real node pauses or stops its tasks, which gives a change of voters time to
+            // complete.
             self.nodes[at].owes_vote = false;
             self.nodes[at].notice = Some(Notice::Failed { other_managers: others.len() });
             if let Some(by) = others.into_iter().find(|it| self.can_manage(*it)) {

@@ -77,7 +77,7 @@ impl Keys {
         let text = serde_json::to_string(&credentials)?;
         if let Some(key) = unlock_key {
             write(&self.path(SEALED), &key.seal_text(PURPOSE, &text))?;
-            // Not private, unlike the directory in it: units are there too.
+            // Unlike the key directory, its parent must not be private, because the parent also holds units.
             self.memory.parent().map(fs::create_dir_all).transpose()?;
         }
         write(&unlock_key.map_or(&self.disk, |_| &self.memory).join(JOURNAL), &text)?;

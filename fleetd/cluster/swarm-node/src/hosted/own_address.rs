@@ -124,7 +124,7 @@ impl Note {
         if self.address != Some(present) {
             return None;
         }
-        // An address without a network around it is a service's, such as keepalived's.
+        // An address without a subnet is a virtual address of a service such as keepalived.
         let mut usable = host.iter().filter(|network| {
             network.broadcast.is_some() && !network.address.is_link_local() && network.address != BEHIND_NAT
         });

@@ -18,7 +18,7 @@ pub fn has_store() -> bool {
 
 /// Starts the member if it is not running, and enables it at boot.
 pub async fn start_store() -> Result<()> {
-    // Without keys, or as a removed member, it may have reached its start limit.
+    // The service may have reached its start limit while it had no keys, or after its member was removed.
     let _ = systemctl("reset-failed kv.service").await;
     systemctl("enable --now kv.service").await
 }

@@ -73,7 +73,7 @@ pub fn set_hints(members: &BTreeMap<u64, IpAddr>) -> Result<()> {
 async fn member_at(address: IpAddr, tls: Tls) -> Result<u64> {
     let address = super::ports(address).clients;
     let dialer = Dialer::new(move |_, _| Box::pin(connect_to_manager(address, tls.clone())));
-    // `http` leaves TLS to the dialer.
+    // The scheme is `http` because the dialer handles TLS itself.
     let config = Config {
         request_timeout: TIMEOUT,
         dialer: Some(dialer),

@@ -51,7 +51,7 @@ pub(super) fn parse(message: &[u8]) -> Option<Question> {
                 labels.push(String::from_utf8_lossy(label).to_ascii_lowercase());
                 at += length;
             }
-            // A question has nothing to point at.
+            // Compression pointers are invalid here, because no name precedes the question.
             _ => return None,
         }
         if at > HEADER + 255 {

@@ -156,7 +156,7 @@ async fn serve_udp(socket: Arc<UdpSocket>, resolver: Arc<Resolver>) {
             continue;
         }
         let query = buffer[..length].to_vec();
-        // What is known here is answered here; only waiting costs a task.
+        // Local names are answered inline. Only a forwarded query needs its own task.
         match resolver.answer_locally(&query, false) {
             Local::Answer(answer) => drop(socket.send_to(&answer, client).await),
             Local::Ignore => {}
@@ -192,7 +192,7 @@ async fn serve_tcp(listener: TcpListener, resolver: Arc<Resolver>) {
         {
             let resolver = resolver.clone();
             work.spawn(async move {
-                // Every connection ends with an error, at the latest its closing.
+                // The error is ignored, because even a normal close by the client ends `serve_client` with an error.
                 let _ = serve_client(client, &resolver).await;
                 drop(permit);
             });
@@ -319,7 +319,7 @@ impl Resolver {
             named if named.is_empty() => (self.names.upstreams(), None),
             named => (named, Some(self.namespace.as_path())),
         };
-        // This resolver itself.
+        // Do not forward to this resolver's own address.
         upstreams.retain(|server| namespace.is_none() || *server != ADDRESS.0);
         let none_left = || zone::respond_plainly(query, question, Code::ServerFailure, &[], tcp);
         if upstreams.is_empty() {
@@ -367,7 +367,7 @@ async fn query_udp(server: SocketAddr, query: &[u8], namespace: Option<&Path>) -
     let socket = UdpSocket::from_std(socket)?;
     socket.connect(server).await?;
     socket.send(query).await?;
-    // A query that is never answered needs no buffer.
+    // Allocate the buffer only once an answer has arrived.
     socket.ready(Interest::READABLE | Interest::ERROR).await?;
     let mut buffer = vec![0; 65_535];
     loop {

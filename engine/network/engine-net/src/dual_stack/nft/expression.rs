@@ -105,7 +105,8 @@ impl Expression {
             InputIsBridge => interface(list, META_INPUT_KIND, "bridge", true),
             InputIsVeth => interface(list, META_INPUT_KIND, "veth", true),
             SourceIsForged => {
-                // Result "outgoing interface", of the source and by the incoming interface.
+                // Look up the route to the source address via the incoming interface, and load that route's output
+                // interface.
                 expression(list, "fib", |data| {
                     data.big(1, FIRST).big(2, 1).big(3, 1 | 8);
                 });
@@ -119,7 +120,7 @@ impl Expression {
             SourceIn(subnet, yes) => address(list, End::Source, *subnet, *yes),
             DestinationIn(subnet, yes) => address(list, End::Destination, *subnet, *yes),
             DestinationIsLocal => {
-                // Result "type of address", of the destination.
+                // Load the type of the destination address.
                 expression(list, "fib", |data| {
                     data.big(1, FIRST).big(2, 3).big(3, 2);
                 });
@@ -143,7 +144,7 @@ impl Expression {
             DestinationInSet(set) => address_in_set(list, family, End::Destination, set),
             AddSourceTo(set) => {
                 load_end(list, family, End::Source, WORDS);
-                // Set; operation: update; register of the key.
+                // The attributes are the set, the operation (update) and the key's register.
                 expression(list, "dynset", |data| {
                     data.text(1, set).big(3, 1).big(4, WORDS);
                 });
@@ -151,7 +152,7 @@ impl Expression {
             VniIs(number) => vni(list, EQUAL, *number),
             HasVni => vni(list, AT_LEAST, 0),
             RoundRobin { map, count, port } => {
-                // Register, modulus, kind: incremental.
+                // The attributes are the register, the modulus and the type (incremental).
                 expression(list, "numgen", |data| {
                     data.big(1, WORDS).big(2, *count).big(3, 0);
                 });
@@ -165,7 +166,7 @@ impl Expression {
             Masquerade => expression(list, "masq", |_| {}),
             SourceNat(address) => {
                 constant(list, FIRST, &address.octets());
-                // Kind: source; family; address register.
+                // The attributes are the type (source NAT), the family and the address register.
                 expression(list, "nat", |data| {
                     data.big(1, 0).big(2, u32::from(family.number())).big(3, FIRST);
                 });
@@ -303,7 +304,7 @@ fn redirect(list: &mut Message, family: Family, map: Set) {
     look_up(list, map.name(), Some(WORDS));
     let (_, length) = address_field(family, End::Destination);
     expression(list, "nat", |data| {
-        // Kind: destination; family; address and port registers.
+        // The attributes are the type (destination NAT), the family, and the address and port registers.
         data.big(1, 1).big(2, u32::from(family.number())).big(3, WORDS).big(5, WORDS + length / 4);
     });
 }

@@ -31,7 +31,7 @@ pub fn load_host_firewall(ruleset: &Ruleset) -> Result<(), NetError> {
 fn replace(table: &Table, family: Family) -> Vec<Message> {
     const POLICY: u16 = 5;
     let name = format!("host-{}", table.name);
-    // Only a table that exists can be deleted.
+    // Create the table first, because deleting a missing table would fail.
     let mut batch =
         vec![new_table_named(&name, family), delete_table(&name, family), new_table_named(&name, family)];
     let mut rules = Vec::new();
@@ -53,7 +53,7 @@ fn replace(table: &Table, family: Family) -> Vec<Message> {
             rules.push(message);
         }
     }
-    // A jump needs its chain.
+    // The rules come after all the chains, because a jump's target chain must already exist.
     batch.extend(rules);
     batch
 }
@@ -129,7 +129,7 @@ fn accept_bridges(field: Field, conditions: &[Step]) -> Vec<Vec<Step>> {
         vec![equals(field, b"docker0\0")],
         vec![equals(field, b"docker_gwbridge\0")],
         vec![is_pod_bridge(field)],
-        // With twelve digits of an id, unlike an operator's `br-lan`.
+        // Match `br-` plus twelve characters (a network ID), but not an operator's `br-lan`.
         vec![equals(field, b"br-"), any_bit(field, &0xff00u128.to_be_bytes())],
     ];
     bridges.map(|name| [name.as_slice(), conditions, &[Step::Accept]].concat()).into()

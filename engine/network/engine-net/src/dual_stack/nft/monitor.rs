@@ -38,7 +38,7 @@ impl Monitor {
                     ready.clear_ready();
                     return Ok(());
                 }
-                // More happened than the buffer held: a change all the same.
+                // The socket's buffer overflowed with events, which also counts as a change.
                 Err(error) if error.raw_os_error() == Some(libc::ENOBUFS) => {}
                 Err(error) => return Err(error),
             }

@@ -48,7 +48,7 @@ pub(crate) fn intercept(
         vec![DestinationIn(Subnet::new(address, 32), true), Protocol(protocol), DestinationPort(53), action]
     };
     let inward = targets.map(|(protocol, port)| rule(server, protocol, RedirectTo(local, Some(port))));
-    // A connection is translated once, so these do not come back.
+    // A connection is translated only once, so the `inward` rules do not redirect these queries back.
     let outward = targets.map(|(protocol, _)| rule(bypass, protocol, RedirectTo(server, None)));
     let of_containers = inward.iter().map(|rule| [&[InputIsBridge], &rule[..]].concat()).collect();
     let guard = targets.into_iter().flat_map(|(protocol, port)| {

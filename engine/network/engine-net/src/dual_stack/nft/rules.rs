@@ -126,16 +126,16 @@ fn routed(family: Family, networks: &[Network], now: Circumstances) -> Vec<Chain
         redirect = vec![vec![DestinationIsLocal, Jump("publish".into())]];
     }
     match family {
-        // `route_localnet` on the bridge would let containers reach the host's
-        // loopback; this takes it back.
+        // `route_localnet` on the bridge would let containers reach the host's loopback addresses, so drop such
+        // packets.
         Family::Ip => guard.extend(own.iter().map(|(network, _)| {
             vec![InputIs(network.bridge.clone(), true), DestinationIn(family.loopback(), true), Drop]
         })),
-        // IPv6 has no such setting: there the relay serves the loopback.
+        // IPv6 has no `route_localnet`, so loopback traffic is left to the relay instead of being redirected.
         _ => redirect.iter_mut().for_each(|rule| rule.insert(0, DestinationIn(family.loopback(), false))),
     }
-    // A redirected packet between neighbours may never leave their bridge, where icc=off drops it: they are
-    // served by the relay.
+    // A packet redirected between containers on one bridge might stay on that bridge, where icc=off would drop it.
+    // Traffic from such bridges is therefore left to the relay.
     let closed = own.iter().filter(|(network, _)| now.publishes && !network.icc);
     let mut arriving: Vec<_> =
         closed.map(|(network, _)| vec![InputIs(network.bridge.clone(), true), Accept]).collect();
@@ -163,11 +163,12 @@ fn masquerade(family: Family, own: &[(&Network, &Pool)], now: Circumstances) -> 
     rules.push(vec![CallsItself, Masquerade]);
     for (network, pool) in own {
         let into = OutputIs(network.bridge.clone(), true);
-        // From the host's loopback: the answer must come back through here.
+        // Masquerade traffic from the host's loopback address, so that the reply returns through the host.
         if family == Family::Ip {
             rules.push(vec![SourceIn(family.loopback(), true), into.clone(), Masquerade]);
         }
-        // The same between neighbours, if they could answer each other behind our back.
+        // Masquerade redirected traffic between containers on one bridge too, if their replies would bypass the
+        // firewall.
         if !sees_bridged {
             rules.push(vec![Redirected, SourceIn(pool.subnet, true), into, Masquerade]);
         }

@@ -53,7 +53,7 @@ impl SenderFilter {
         let mut batch = Vec::new();
         for &family in self.families() {
             let create = || transaction::new_table_named(TABLE, family);
-            // Only a table that exists can be deleted.
+            // Create the table first, because deleting a missing table would fail.
             batch.extend([create(), transaction::delete_table(TABLE, family), create()]);
             batch.push(transaction::new_address_set(TABLE, family, DROPPED, Some(DROPPED_LIMITS)));
             batch.push(transaction::new_address_set(TABLE, family, NODES, None));

@@ -100,7 +100,7 @@ impl Installed {
         // A change fails if another program has altered the table.
         if !matches!(changed, Some(Ok(()))) {
             let create = || transaction::new_table_named(self.name, Family::Ip);
-            // Only a table that exists can be deleted.
+            // Create the table first, because deleting a missing table would fail.
             let mut batch = vec![create(), transaction::delete_table(self.name, Family::Ip), create()];
             batch.extend(changes(self.name, &Table::default(), &table));
             transaction::commit(batch)?;
@@ -247,7 +247,8 @@ impl Set {
                 message.big(3, IS_MAP).big(6, VERDICT);
                 *key
             }
-            // With a size the kernel would allocate for it at once; without, the limit is 65,535.
+            // The set has no explicit size, because the kernel would allocate that much at once. The default limit is
+            // 65,535.
             Self::Recent(timeout) => {
                 message
                     .big(3, EXPIRES_AND_DYNAMIC)

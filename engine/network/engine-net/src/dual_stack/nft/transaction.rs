@@ -59,7 +59,8 @@ fn open() -> Result<Socket, NetError> {
 pub(super) fn replace(chains: &[Chain], published: &Published) -> Result<(), NetError> {
     let needs = |family| chains.iter().any(|chain| chain.family == family && !chain.rules.is_empty());
     let mut families = vec![Family::Ip];
-    // What was there for IPv6 must go with the last network that had it.
+    // An existing IPv6 table is rewritten too, so that the rules of the last IPv6 network are removed with that
+    // network.
     if needs(Family::Ip6) || has_table(Family::Ip6) {
         families.push(Family::Ip6);
     }

@@ -168,7 +168,7 @@ impl Overlay {
             Tunnel::create(&self.namespace, underlay, self.settings, machine.is_ipv6())?;
             self.tunnel = Tunnel::find(&self.namespace, self.bridge)?;
         }
-        // First, because a new MAC address costs the bridge its neighbour entries.
+        // Set the addresses before the peers, because changing the bridge's MAC address flushes its neighbour entries.
         self.set_addresses(new)?;
         let gone = match &mut self.tunnel {
             Some(tunnel) => tunnel.set_peers(&self.namespace, &new.peers)?,
@@ -225,8 +225,8 @@ fn set_rules(old: Option<&Topology>, new: &Topology) -> Result<(), NetError> {
     if old.is_some_and(|old| old.services == new.services) {
         return Ok(());
     }
-    // With br_netfilter, which may be loaded at any time, a connection balanced to its own client loses
-    // its first packet.
+    // With br_netfilter, a connection that is balanced back to its own client loses its first packet. The module may be
+    // loaded at any time, so this setting is repeated.
     let _ = set_sysctl("/proc/sys/net/bridge/bridge-nf-call-iptables", "0");
     balancer::replace(&new.services)?;
     // A segment outside the tracked window would skip the translation and be answered with a reset. The

@@ -108,7 +108,7 @@ impl Control {
     pub(crate) fn new(mut socket: Socket, device: &'static str) -> Result<Self, NetlinkError> {
         const PURPOSE: &str = "find WireGuard's netlink family";
         let header = [libc::CTRL_CMD_GETFAMILY as u8, 1, 0, 0];
-        // The acknowledgement ends the answer.
+        // Request an acknowledgement, which marks the end of the reply.
         let mut request = Message::new(libc::GENL_ID_CTRL as u16, ACK, &header, PURPOSE);
         request.text(libc::CTRL_ATTR_FAMILY_NAME as u16, "wireguard");
         let mut family = None;

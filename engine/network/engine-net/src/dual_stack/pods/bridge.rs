@@ -126,7 +126,7 @@ pub(super) fn forget_flows(ports: &[HostPort], gone: Option<Ipv4Addr>) {
         udp().any(|port| port.host_port == flow.called.port())
             && match gone {
                 Some(address) => flow.server.ip() == address,
-                // Only an address of this host can be bound.
+                // The bind tests whether the address belongs to this host.
                 None => flow.server == flow.called && UdpSocket::bind((flow.called.ip(), 0)).is_ok(),
             }
     });
@@ -189,7 +189,8 @@ fn rules(range: Subnet, cluster: Option<Subnet>, attachments: &Attachments, port
     for (id, attachment) in attachments.iter().filter(|(_, attachment)| !attachment.ports.is_empty()) {
         let Some(address) = attachment.address else { continue };
         redirects.extend(ports.redirects(id, &attachment.ports, address));
-        // A pod that calls its own port would drop a packet from its own address.
+        // When a pod connects to its own host port, masquerade the packet. The pod would drop a packet from its own
+        // address.
         let own = Subnet::new(address, 32);
         masquerade.push(vec![SourceIn(own, true), DestinationIn(own, true), Masquerade]);
     }
@@ -200,7 +201,7 @@ fn rules(range: Subnet, cluster: Option<Subnet>, attachments: &Attachments, port
     table.chain("prerouting", Some(Hook::Prerouting(-100)), redirects.clone());
     table.chain("output", Some(Hook::Output(-100)), redirects);
     table.chain("postrouting", Some(Hook::Postrouting), masquerade);
-    // In a cluster kubed does this, since it knows the other nodes.
+    // In a cluster, kubed filters the forwarded traffic instead, because it knows the other nodes.
     if cluster.is_none() {
         let closed = vec![OutputIs(BRIDGE, true), InputIs(BRIDGE, false), Drop];
         table.chain(

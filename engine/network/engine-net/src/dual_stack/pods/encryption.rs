@@ -43,7 +43,7 @@ impl Tunnel {
         let mut control = Control::new(socket, DEVICE)?;
         control.ensure_identity(PORT)?;
 
-        // The node itself calls other nodes' pods from the first address of its range.
+        // The node uses the first address of its own range as the source when it connects to other nodes' pods.
         route::unless_there(routes.batch(&mut [route::add_address(index, own.address(), 32)]))?;
         for (address, prefix) in route::addresses_of(&mut routes, index)? {
             if address != own.address() {

@@ -58,7 +58,7 @@ impl Gate {
 
     /// Blocks until the pod may be connected.
     pub(super) fn pass(&self, pod: &Pod<'_>, address: Ipv4Addr) -> Result<(), PodError> {
-        // Not the engine's copy of the settings, which outlasts Kubernetes' removal.
+        // Read the settings from the file, because the engine's copy remains after Kubernetes is removed.
         let settings = store::read::<Settings>(&self.directory.with_file_name(SETTINGS_FILE))?;
         if !settings.is_some_and(|settings| settings.gated) {
             return Ok(());

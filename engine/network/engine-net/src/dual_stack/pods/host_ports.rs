@@ -85,7 +85,7 @@ impl HostPorts {
     pub(super) fn redirects(&self, pod: &str, ports: &[HostPort], target: Ipv4Addr) -> Vec<Vec<Statement>> {
         let only = |ip: IpAddr| Some(DestinationIn(Subnet::new(ip, 32), true));
         let mut rules = Vec::new();
-        // Single addresses first.
+        // In reverse order, the ports on a specific address come before the ports on all addresses.
         for port in ports.iter().rev() {
             let mut redirect = |destination: Option<Statement>| {
                 let mut rule = vec![PortIs(port.protocol, port.host_port), DestinationIsLocal];

@@ -46,7 +46,7 @@ impl Uplink {
         let (index, prefix) =
             found.ok_or_else(|| NetError::NoInterface(format!("has the address {address}")))?;
         let mut mtu = None;
-        // The acknowledgement ends the answer.
+        // Request an acknowledgement, which marks the end of the reply.
         let flags = crate::dual_stack::netlink::ACK;
         let mut request =
             Message::new(libc::RTM_GETLINK, flags, &route::link_header(index, false), "read the MTU");
@@ -97,7 +97,7 @@ impl Routes {
         let needs_tunnel = ways.iter().any(|(_, way)| matches!(way, Way::Tunnel(_)));
         let tunnel = set_tunnel(&mut socket, uplink, if needs_tunnel { own } else { None });
         let mut batch = Vec::new();
-        // A tunnel that was deleted took its routes along.
+        // Deleting a tunnel also deletes its routes.
         for &range in
             our_routes(&mut socket)?.iter().filter(|range| ways.iter().all(|(wanted, _)| wanted != *range))
         {

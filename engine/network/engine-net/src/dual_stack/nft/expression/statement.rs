@@ -105,13 +105,13 @@ impl Statement {
             Self::Accept => plain(Expression::Accept),
             Self::Drop => plain(Expression::Drop),
             Self::SourceIsLocal => {
-                // Result "type of address", of the source.
+                // Load the type of the source address.
                 numbers(list, "fib", &[(1, FIRST), (2, 3), (3, 1)]);
                 compare(list, &LOCAL_ADDRESS.to_ne_bytes(), true);
             }
             Self::Marked(bits) => conntrack(list, CONNTRACK_MARK, *bits),
             Self::OneIn(count) => {
-                // Register, modulus, kind: random.
+                // The attributes are the register, the modulus and the type (random).
                 numbers(list, "numgen", &[(1, FIRST), (2, *count), (3, 1)]);
                 compare(list, &[0; 4], true);
             }
@@ -125,7 +125,7 @@ impl Statement {
             }
             Self::Remember(set) => {
                 Key::Source.load(list);
-                // Set; operation: update; register of the key.
+                // The attributes are the set, the operation (update) and the key's register.
                 expression(list, "dynset", |data| {
                     data.text(1, set).big(3, 1).big(4, WORDS);
                 });
