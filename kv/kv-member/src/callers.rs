@@ -139,7 +139,8 @@ impl Core {
         if left <= 0 {
             return Err(ErrorKind::InvalidAuthToken.into());
         }
-        // It lives on as long as it is used, which all members must know, but not of each time.
+        // Using a token extends its life. The renewal must reach all members through the log, so it is proposed only
+        // once a tenth of that life has passed.
         if left < self.token_life() * 9 / 10 {
             let ends_ms = now_ms() + self.token_life();
             let token = Token { id: id.into(), user: name.clone(), ends_ms, auth_revision: auth.revision };
@@ -233,13 +234,13 @@ impl Core {
                 }
             };
             match self.propose(requested).await {
-                // A signed token stays as old as it is.
+                // A JWT carries a fixed auth revision, so a retry would fail in the same way.
                 Err(kind @ ErrorKind::AuthOldRevision)
                     if credentials.token.is_some() && self.config.jwt.is_some() =>
                 {
                     return Err(kind.into());
                 }
-                // This member has not heard yet of what changed.
+                // This member has not yet applied the latest change to the auth settings.
                 Err(kind @ (ErrorKind::AuthOldRevision | ErrorKind::UserEmpty)) => {
                     error = kind;
                     tokio::time::sleep(RETRY_DELAY).await;

@@ -237,7 +237,8 @@ impl Hub {
         }
         while self.next <= view.revision() {
             if self.next < view.compacted() {
-                // History went faster than the hub: each watch finds out for itself what it missed.
+                // Revisions were compacted before the hub delivered them. Mark all watches as lagging, so that each is
+                // checked separately for what it missed.
                 for id in self.watches.keys().copied().collect::<Vec<_>>() {
                     if !self.behind.contains(&id) {
                         self.fall_behind(id);
@@ -381,7 +382,8 @@ impl Hub {
         self.watches.insert(id, watch);
         if next < self.next {
             self.behind.insert(id);
-            // When many resume at once, they wait for the next turn and share its reads.
+            // When many watches resume at once, those beyond the time budget wait for the next turn and share its
+            // reads.
             if self.resuming < FEED_TURN {
                 let started = Instant::now();
                 self.feed(id, view, &mut None);
@@ -468,7 +470,8 @@ impl Hub {
             None
         };
         let own = own.map(|changes| Piece { first: watch.next, changes, next: view.revision() + 1 });
-        // Any other piece serves all watches that begin within it, and they all continue at its end.
+        // Otherwise read a piece of the history of all keys. The watches that resume within that piece share it, and
+        // all continue from its end.
         if own.is_none() && last.as_ref().is_none_or(|piece| !(piece.first..piece.next).contains(&watch.next))
         {
             let read = view.changes_within(watch.next, PIECE, PIECE_BYTES);
@@ -525,7 +528,8 @@ impl Hub {
     fn notify_progress(&mut self) {
         let header = self.header(self.next - 1);
         for (id, watch) in &mut self.watches {
-            // One that starts in the future would take the revision for where to resume.
+            // Skip a watch that starts at a future revision, because its client would resume from the reported
+            // revision, which is too early.
             if watch.progress
                 && watch.next <= self.next
                 && !self.behind.contains(id)

@@ -112,7 +112,7 @@ impl Lessor {
         if self.node.is_leader() {
             let now = self.node.lease_clock();
             let running = Running { ends: now + seconds(ttl), ttl, checkpointed: now };
-            // There may have been another of this id.
+            // This overwrites the timer of any earlier lease with the same ID.
             self.lock().running.insert(id, running);
         }
     }
@@ -131,7 +131,7 @@ impl Lessor {
     }
 
     async fn prepare_to_renew(&self) -> Result<(), ErrorKind> {
-        // Cut off, it would promise time that the next leader knows nothing of.
+        // A leader that is cut off from the quorum would grant renewals that the next leader does not know about.
         if !self.node.surely_leads() {
             return Err(ErrorKind::NoLeader);
         }
@@ -267,7 +267,7 @@ impl Lessor {
                     break;
                 }
                 self.expired.fetch_add(ids.len() as u64, Ordering::Relaxed);
-                // The next of this id begins anew.
+                // Drop the timers, so that a later lease with the same ID gets a new timer.
                 let mut deadlines = self.lock();
                 for id in ids {
                     deadlines.running.remove(id);
@@ -275,7 +275,7 @@ impl Lessor {
             }
             for checkpoint in checkpoints {
                 let ops = vec![Op { op: Some(op::Op::LeaseCheckpoint(checkpoint)) }];
-                // Without it the lease only lasts longer after an election.
+                // A failure is harmless: without the checkpoint, the lease merely lasts longer after an election.
                 let _ = self.node.propose_as_leader(status.term, ops).await;
             }
             idle_for = self.lock().until_next_turn(self.node.lease_clock());
@@ -371,12 +371,13 @@ mod tests {
         deadlines.turn(1, &[lease], at(0));
         assert!(deadlines.renew(&lease, at(5_000)));
         assert!(deadlines.turn(1, &[lease], at(14_999)).0.is_empty());
-        // Over, though not checked yet; and it stays over while its end is on its way.
+        // An expired lease cannot be renewed, either before `turn` notices the expiry or while the expiry is being
+        // committed.
         assert!(!deadlines.renew(&lease, at(15_000)));
         assert_eq!(deadlines.turn(1, &[lease], at(15_100)).0, [7]);
         assert!(!deadlines.renew(&lease, at(15_200)));
         assert_eq!(deadlines.turn(1, &[lease], at(15_300)).0, [7], "should the proposal have failed");
-        // A new leader gives it its time again.
+        // A new leader restarts the lease's timer.
         deadlines.begin(2);
         assert!(deadlines.renew(&lease, at(15_400)));
     }

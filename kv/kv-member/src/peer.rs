@@ -69,7 +69,7 @@ impl Wire {
         election: Duration,
         peers: Arc<Peers>,
     ) -> Self {
-        // As in etcd. It includes the TLS handshake.
+        // The timeout is the same as etcd's, and includes the TLS handshake.
         config.connect_timeout = Duration::from_secs(1) + election;
         let lines = Lines::new(config.clone());
         Self {
@@ -251,7 +251,8 @@ impl Transport for Wire {
                     return error;
                 }
                 self.try_next_url(to, peer, url);
-                // The member may listen on another, so this is no proof that its process is gone.
+                // The member may listen on another URL, so a refused connection does not prove that its process is
+                // gone.
                 match error.kind() {
                     io::ErrorKind::ConnectionRefused => io::Error::new(io::ErrorKind::NotConnected, error),
                     _ => error,

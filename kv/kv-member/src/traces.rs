@@ -90,7 +90,7 @@ impl Drop for Span {
         let code = *self.status.get_mut();
         span.end_nanos = now_nanos();
         span.attributes.push(otlp::number("rpc.grpc.status_code", code as i64));
-        // By OpenTelemetry's conventions only these are the server's fault.
+        // By OpenTelemetry's conventions, only these gRPC status codes are server errors.
         span.status = matches!(code, 2 | 4 | 12..=15).then_some(otlp::ERROR);
         let _ = self.finished.try_send(span);
     }

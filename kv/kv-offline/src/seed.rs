@@ -30,7 +30,8 @@ pub fn create(data_dir: &Path) -> io::Result<()> {
     let seed = data_dir.join(CURRENT);
     DirBuilder::new().recursive(true).mode(0o700).create(&seed)?;
     File::create(seed.join(MARK))?;
-    // Without the link, an earlier kvd would start empty. Some backup disks have no links.
+    // Without the link, an earlier kvd would start empty. Some backup disks do not support symlinks, and there the
+    // directory is renamed instead.
     symlink(CURRENT, data_dir.join(EARLIER)).or_else(|_| fs::rename(seed, data_dir.join(EARLIER)))
 }
 

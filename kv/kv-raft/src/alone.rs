@@ -41,7 +41,7 @@ impl LogStore {
         if let Some(applied) = applied
             && self.get_log_state().await?.last_log_id < Some(applied)
         {
-            // The state got further than the log's last sync.
+            // The stored state is ahead of the synced log, so move the log forward to the last applied entry.
             self.purge(applied).await?;
         }
         let last: Option<LogId> = self.get_log_state().await?.last_log_id;

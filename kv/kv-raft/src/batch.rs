@@ -100,7 +100,7 @@ impl Batcher {
                 }
             }
             (Some(completed), Err(kind)) => give_up(completed.replies, kind),
-            // Given up before.
+            // The entry was abandoned earlier, so no caller is waiting.
             (None, _) => {}
         }
     }
@@ -266,7 +266,7 @@ pub(crate) async fn propose_via_peer(node: &Node, op: Op) -> Result<Reply, Error
             }
         }
         sleep(RETRY_DELAY).await;
-        // Cutting its log may have made room.
+        // This member may have freed space meanwhile by purging its log.
         if let Ok(_admitted) = node.admit(&op).await {
             return propose(node, op).await;
         }
@@ -342,7 +342,7 @@ async fn send(node: &Node, number: u64, batch: Batch) {
     let proposal = Proposal(batch.encode_to_vec().into());
     let completion = Completion { node: node.clone(), number, done: false };
     let callback = Callback::new(move |result| completion.take(result, batch));
-    // Should the core be gone, it drops the callback.
+    // If the Raft core has stopped, the callback is dropped, and `Completion` reports the error.
     let _ = node.inner.raft.client_write_ff(proposal, Some(callback)).await;
 }
 
@@ -362,7 +362,7 @@ impl Completion {
     fn take(mut self, result: ClientWriteResult<TypeConfig>, batch: Batch) {
         match result {
             Ok(response) => self.with(Ok(response.data.0)),
-            // Refused before it was appended: try the other leader.
+            // The entry was rejected before it was appended, so it can be retried on the new leader.
             Err(ClientWriteError::ForwardToLeader(_)) => {
                 self.done = true;
                 self.node.inner.proposals.refuse(self.number, batch);
@@ -444,7 +444,8 @@ pub(crate) async fn answer(node: &Node, payload: Bytes) -> Result<Bytes, String>
         let checked = async {
             let op = op?;
             kv_core::check_op(&op)?;
-            // A deposed leader of an earlier release passes these on.
+            // Only the current leader may expire leases, but a deposed leader of an earlier release forwards its
+            // expiries.
             if matches!(op.op, Some(op::Op::LeaseExpire(_))) {
                 return Err(ErrorKind::NotLeader);
             }
@@ -452,7 +453,7 @@ pub(crate) async fn answer(node: &Node, payload: Bytes) -> Result<Bytes, String>
             Ok(op)
         };
         match checked.await {
-            // The sender tries again, until the successor leads.
+            // `NotLeader` makes the sender retry until the successor has become the leader.
             Err(ErrorKind::NoSpace) if node.successor_with_room().is_some() || !node.is_leader() => {
                 return not_leader();
             }
@@ -477,7 +478,8 @@ pub(crate) async fn answer(node: &Node, payload: Bytes) -> Result<Bytes, String>
         };
         let left = room.checked_sub(reply.encoded_len());
         room = left.unwrap_or(room);
-        // It was applied, so the error must leave that open.
+        // A reply that does not fit becomes a timeout error. The operation was applied, so the error must not suggest
+        // that it was rejected.
         replies.push(if left.is_some() {
             reply
         } else {

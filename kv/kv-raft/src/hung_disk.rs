@@ -43,7 +43,7 @@ impl Node {
     pub fn disk_hung_for(&self) -> Option<Duration> {
         let writes = [&self.inner.log_writes.current, &self.inner.machine.shared.current_store];
         let waited = writes.iter().filter_map(|write| *write.began()).min()?.elapsed();
-        // A write also waits for room, which has an alarm of its own.
+        // A write also waits when the disk is full, but a separate alarm reports that.
         (waited > self.inner.options.request_timeout && !self.is_disk_full()).then_some(waited)
     }
 

@@ -447,7 +447,8 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     }
 
     async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), io::Error> {
-        // Written with the next append: after a crash, `Node::serializable` waits to learn it from the leader.
+        // The commit index is not written until the next append. After a crash, `Node::serializable` waits to learn the
+        // index from the leader.
         let mut cache = self.cache();
         cache.committed = committed;
         cache.committed_changed = true;
@@ -482,7 +483,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         let next = last.map_or(0, |id| id.index + 1);
         {
             let mut cache = self.cache();
-            // Nothing comes after the end: the log must not seem longer than it is.
+            // There is nothing to truncate. Continuing could move `cache.last` past the real end of the log.
             if cache.last.is_none_or(|end| end.index < next) {
                 return Ok(());
             }

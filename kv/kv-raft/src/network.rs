@@ -127,8 +127,9 @@ impl RaftNetworkV2<TypeConfig> for Link {
         rpc: AppendEntriesRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
-        // The core's timeout is that of an election. It enforces it for heartbeats, which must fail here first to be
-        // counted. Entries get longer, because they wait for the follower's disk.
+        // `hard_ttl` is about one election timeout. The Raft core enforces it for heartbeats, so a heartbeat must time
+        // out here first for its failure to be counted. Requests with entries get more time, because they wait for the
+        // follower's disk.
         let timeout =
             if rpc.entries.is_empty() { option.hard_ttl() * 19 / 20 } else { option.hard_ttl() * 2 };
         self.call(Kind::Append, &rpc, timeout).await

@@ -290,7 +290,8 @@ impl Node {
             return Err(ErrorKind::Unhealthy);
         }
         let limit = self.inner.options.request_timeout;
-        // What it waited for is let go here: it must not be held while taking the state's lock, as for a view.
+        // `wait_for` returns a guard on the channel. The guard is dropped at once, because it must not be held while
+        // `view` takes the state's lock.
         let reached = tokio::time::timeout(limit, applied.wait_for(|next| *next > index)).await;
         let reached = reached.is_ok_and(|moved| moved.is_ok());
         if !reached {
@@ -484,7 +485,8 @@ impl Node {
         let answer: io::Result<Bytes> = tokio::select! {
             never = suspect_if_slow => never,
             answer = self.inner.transport.call(to, &peer, kind, payload, limit) => answer,
-            // A leader whose machine is gone says nothing; its successor can be asked at once.
+            // A leader whose machine is down never answers. Stop waiting once it is deposed, so that its successor can
+            // be called at once.
             () = self.deposed(to) => return Err(ErrorKind::TimeoutDueToLeaderFail),
         };
         if answer.is_err() {
@@ -569,10 +571,10 @@ impl Node {
         let snapshot = Snapshot { meta, snapshot: Image::Collected(collected) };
         self.inner.space.set_stalled(false);
         let node = self.clone();
-        // In a task of its own, which cleans up even if the caller gives up.
+        // A separate task installs the snapshot, so that the file is cleaned up even if the caller gives up.
         let installing = tokio::spawn(async move {
             let answer = reply(node.inner.raft.install_full_snapshot(vote, snapshot).await);
-            // It still has this name if it was not needed, or came from a former leader.
+            // The file is still at this path if the snapshot was not needed, or came from a former leader.
             if let Some(file) = file {
                 let removed = tokio::task::spawn_blocking(move || std::fs::remove_file(file)).await;
                 if let Ok(Err(error)) = removed
@@ -588,7 +590,8 @@ impl Node {
 
     /// Waits until the member stops because of a disk failure or a bug. The process must then exit.
     pub async fn stopped(&self) -> String {
-        // Ends with the core. What else it reports changes with every write, and would wake who waits here each time.
+        // This channel closes when the Raft core stops. The full `metrics` channel changes with every write, and would
+        // wake this task each time.
         let mut core = self.inner.raft.server_metrics();
         while core.changed().await.is_ok() {}
         match &self.inner.raft.metrics().borrow_watched().running_state {
@@ -632,7 +635,7 @@ fn config(options: &Options) -> Result<Config, openraft::ConfigError> {
         snapshot_policy: SnapshotPolicy::Never,
         max_in_snapshot_log_to_keep: u64::MAX >> 1,
         enable_pre_vote: Some(true),
-        // A member whose disk was rolled back votes in any case. It must not stay behind until the next election.
+        // A member whose disk was rolled back still votes, so let it catch up now instead of after the next election.
         allow_log_reversion: Some(true),
         enable_leader_restore: Some(options.restore_leader),
         ..Config::default()

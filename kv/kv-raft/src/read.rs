@@ -21,7 +21,7 @@ type Reader = oneshot::Sender<Result<u64, ErrorKind>>;
 pub(crate) async fn run(node: Node, mut readers: mpsc::Receiver<Reader>) {
     while let Some(first) = readers.recv().await {
         let mut waiting = vec![first];
-        // Only who came before the round begins may use its answer.
+        // Only readers that arrived before the round begins may use its answer.
         while let Ok(next) = readers.try_recv() {
             waiting.push(next);
         }
@@ -60,7 +60,7 @@ async fn here(node: &Node) -> Option<u64> {
     if !node.inner.options.confirm_reads {
         return Some(node.inner.machine.shared.applied.borrow().saturating_sub(1));
     }
-    // Its heartbeat may have to wait for the answer to an earlier one.
+    // The heartbeat that confirms leadership may have to wait for the answer to an earlier heartbeat.
     let option =
         LinearizerOption::from(ReadPolicy::ReadIndex).with_wait_timeout(node.inner.options.election * 2);
     match node.inner.raft.get_read_log_id(option).await {

@@ -38,7 +38,7 @@ async fn cut_log(node: &Node) {
     let away = node.out_of_touch();
     let nearby =
         node.status().matched.into_iter().filter(|(id, at)| !away.contains(id) && at + NEARBY >= stored);
-    // Counted from 1, as the WAL does.
+    // `upto` counts entries from 1, as the WAL does.
     let upto = nearby.map(|(_, at)| at).fold(stored, u64::min);
     if upto < node.inner.log.range().start {
         return;
@@ -61,7 +61,7 @@ impl Node {
     /// # Errors
     /// Fails if there is room for neither a copy nor an in-place compaction, or if the storage fails.
     pub async fn defragment(&self) -> io::Result<()> {
-        // A caller that gives up must not leave it half done.
+        // A separate task finishes the defragmentation even if the caller gives up.
         tokio::spawn(defragment(self.clone())).await?
     }
 }
@@ -104,7 +104,7 @@ impl Machine {
         let Ok(copy) = copy.inspect_err(|error| tracing::warn!(%error, "could not copy the state")) else {
             return Ok(false);
         };
-        // Which file has the name is not certain after an error, so even a full disk is fatal here.
+        // After an error, the state file may be either the old file or the copy, so even a full disk is fatal here.
         let base = self.shared.store.replace(copy).map_err(io::Error::other)?;
         self.stored(base, applied);
         Ok(true)

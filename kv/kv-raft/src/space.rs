@@ -268,7 +268,7 @@ impl Node {
                 return Err(ErrorKind::NoSpace);
             }
             if spare > size * COPIES {
-                // Others are in the way, until they are stored.
+                // Other admitted writes have reserved the space. Wait until they are stored.
                 sleep(Duration::from_millis(10)).await;
             } else if reclaim::for_write(self, size * COPIES).await <= size * COPIES {
                 if self.spare_bytes() <= LARGE_WRITE * COPIES {

@@ -28,7 +28,7 @@ impl Node {
         if self.leader() != Some(id) || !self.votes() {
             return;
         }
-        // Its other connections close as well.
+        // The leader's other connections close at the same time. Only one of the resulting calls needs to probe it.
         let Ok(_alone) = self.inner.succession.try_lock() else { return };
         if self.is_gone(id).await {
             tracing::info!(leader = format!("{id:x}"), "the leader's process is gone");
@@ -43,7 +43,7 @@ impl Node {
             let request = self.inner.transport.call(id, &peer, Kind::ReadIndex, Bytes::new(), limit);
             match timeout(limit, request).await {
                 Ok(Err(error)) if error.kind() == io::ErrorKind::ConnectionRefused => return true,
-                // Its process has restarted already: it leads no more.
+                // The member's process has already restarted, and is no longer the leader.
                 Ok(Err(error)) if matches!(error.to_string().parse(), Ok(ErrorKind::NotLeader)) => {
                     return true;
                 }
@@ -62,7 +62,7 @@ impl Node {
             let metrics = metrics.borrow_watched();
             (metrics.vote, metrics.membership_config.voter_ids().filter(|id| *id != gone).collect::<Vec<_>>())
         };
-        // Handing over to another member is how the log's core learns that a leader's lease is void.
+        // A leadership transfer to another member makes the Raft core treat the leader's lease as void.
         let void = TransferLeaderRequest::new(vote, gone, None);
         if self.inner.raft.handle_transfer_leader(void).await.is_err() {
             return;

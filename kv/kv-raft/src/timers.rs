@@ -71,7 +71,8 @@ impl<'n> ElectionTimer<'n> {
 
     /// Postpones the election if the member has voted, or heard from its leader.
     async fn refresh(&mut self) -> Result<(), Fatal<TypeConfig>> {
-        // The core answers after it has synced a new vote, so that time does not count.
+        // The Raft core answers only after it has synced a new vote, so the sync does not count towards the election
+        // timeout.
         let state =
             self.node.inner.raft.with_raft_state(|state| (*state.vote_ref(), state.vote_last_modified()));
         let (vote, renewed) = state.await?;
@@ -87,7 +88,7 @@ impl<'n> ElectionTimer<'n> {
     fn restart(&mut self, vote: Vote) {
         let range = match vote.leader_id {
             _ if vote.committed => SILENCE,
-            // Initial members stand as they start, usually before the others listen.
+            // Retry soon: initial members campaign as they start, usually before the others are listening.
             candidate if candidate.term <= 1 => RETRY,
             candidate if candidate.node_id == self.node.id() && !self.uses_pre_vote() => LOST,
             _ => SILENCE,

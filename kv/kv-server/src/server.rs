@@ -285,7 +285,8 @@ impl Server {
         peer_port.serve(core.clone());
         tasks.spawn(kv_v2::expire(core.clone()));
         if core.config.force_new_cluster && !is_new {
-            // No client may see the revision before the bump, or the members of before.
+            // Wait until the forced changes are applied, so that no client sees the old member list or the revision
+            // before the bump.
             while matches!(core.node.linearizable().await, Err(ErrorKind::Timeout)) {}
         }
         crate::migration::apply(&core).await.map_err(ServerError::Migration)?;
@@ -322,7 +323,7 @@ impl Server {
             while self.core.node.is_leader() && tokio::time::Instant::now() < deadline {
                 tokio::time::sleep(REMOVED_EACH).await;
             }
-            // Let the others learn that we know.
+            // Give the other members time to learn that this member has received its removal.
             tokio::time::sleep(Duration::from_secs(1)).await;
             StopReason::Removed
         };
@@ -356,7 +357,7 @@ impl Server {
             {
                 let _ = tokio::time::timeout(Duration::from_secs(3), node.move_leader(*to)).await;
                 if node.view().was_removed(status.id).unwrap_or(false) {
-                    // The new leader needs this member's vote to take it away.
+                    // The new leader needs this member in the quorum to commit its removal from the voters.
                     tokio::time::sleep(self.core.config.election).await;
                 }
             }

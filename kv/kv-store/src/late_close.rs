@@ -23,7 +23,7 @@ impl Drop for LateClose {
     fn drop(&mut self) {
         let Some(file) = self.file.take() else { return };
         if file.metadata().is_ok_and(|file| file.nlink() == 0 && file.len() >= LARGE) {
-            // Without a thread it is closed here.
+            // If the thread cannot be spawned, the file is closed on this thread instead.
             let _ = thread::Builder::new().spawn(move || drop(file));
         }
     }

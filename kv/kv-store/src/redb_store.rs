@@ -111,8 +111,8 @@ impl RedbStore {
         }
         let path = dir.join("state.redb");
         if path.exists() {
-            // The last process may have ended before its sync: what is read now may be in memory only, and the log is cut
-            // behind it.
+            // The previous process may have exited before syncing, so part of the state may be only in the page cache.
+            // Sync it now, because the log entries that it covers will be purged.
             File::open(&path).and_then(|file| file.sync_all()).map_err(prepare)?;
         } else {
             create_empty(&path).map_err(prepare)?;
@@ -157,7 +157,7 @@ fn write<B: AsRef<[u8]>>(
     transaction
         .set_durability(if durable { Durability::Immediate } else { Durability::None })
         .map_err(failed)?;
-    // Opening after a crash then need not walk the whole file.
+    // With quick repair, redb need not walk the whole file when it opens after a crash.
     transaction.set_quick_repair(durable);
     merge(&mut transaction.open_table(TABLE).map_err(failed)?, pairs).map_err(failed)?;
     transaction.commit().map_err(failed)

@@ -201,7 +201,7 @@ async fn change<T>(
         let request = V2AuthChange { before: before.into(), after: after.into() };
         match core.propose(op::Op::V2Auth(request)).await {
             Ok(_) => {
-                // Who changed it here must find it changed here.
+                // Wait until this member has applied the change, so that the client's next request here sees it.
                 let _ = core.view(false).await;
                 return Ok(answer);
             }

@@ -281,7 +281,7 @@ impl AuthStore {
             let text = "No root user available, please create one".to_owned();
             return refuse(StatusCode::CONFLICT, text);
         }
-        // Who does not say who it is may do what it did before, until this role is changed.
+        // Anonymous clients keep their access to all keys until the guest role is changed.
         let guest = || Role { role: GUEST.to_owned(), permissions: Permissions { kv: everything() } };
         self.roles.entry(GUEST.to_owned()).or_insert_with(guest);
         self.enabled = true;

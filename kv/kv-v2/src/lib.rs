@@ -98,7 +98,8 @@ async fn refuse(core: &Core, request: &BufferedRequest) -> Option<Response<Body>
     let reads = matches!(request.method, Method::GET | Method::HEAD) && path != "/new";
     let below = |dir: &str| path.strip_prefix(dir).filter(|rest| rest.is_empty() || rest.starts_with('/'));
     let key = match below("/v2/keys") {
-        // A slash at the end asks for what is below, which a role may permit without the directory itself.
+        // Keep a trailing slash. It refers to a directory's contents, to which a role may grant access without granting
+        // it to the directory itself.
         Some(key) => {
             let slash = if key.len() > 1 && key.ends_with('/') { "/" } else { "" };
             Some(v2::clean(&decode(&key.replace('+', "%2B"))) + slash)
@@ -106,7 +107,7 @@ async fn refuse(core: &Core, request: &BufferedRequest) -> Option<Response<Body>
         None if is_token(path) || path == "/new" => Some("/discovery".to_owned()),
         None => below("/v1/clusters").map(|_| "/swarm".to_owned()),
     };
-    // In v3 keys, what protects those protects the tree.
+    // If the v2 tree is stored in v3 keys, the access rules of v3 protect the tree too.
     let is_in_v3 = core.config.v2_prefix.is_some() && below("/v2/keys").is_some();
     if is_in_v3 && request.restrictions.is_some() {
         return Some(no_access());
@@ -117,7 +118,7 @@ async fn refuse(core: &Core, request: &BufferedRequest) -> Option<Response<Body>
             None | Some("" | "false") if below("/v2/keys").is_some() => Access::List,
             _ => Access::ReadAll,
         };
-        // `members` refuses changes in its own format.
+        // Membership changes are not checked here: `members` rejects them in its own error format.
         let is_about_users = below("/v2/auth").is_some() && !(reads && path == "/v2/auth/enable");
         let checked = restrictions.keys.iter().try_for_each(|restriction| match &key {
             Some(key) => rules::check(&core.node.view(), restriction, key, access),
@@ -380,7 +381,8 @@ async fn change(
         return Err(ApiError { rejection: KeyError { code: code as u16, cause }, index });
     }
     let index = value.get("node").map_or(0, |node| number(node, "modifiedIndex"));
-    // Who wrote here and reads here next must see it, also where the leader is another.
+    // Wait until this member has applied the write, so that the client's next read here sees it even if this member is
+    // a follower.
     let mut applied = core.node.applied();
     let seen = applied.wait_for(|_| core.node.revision() >= index + tree.offset());
     let _ = tokio::time::timeout(SEEN_WITHIN, seen).await;

@@ -68,7 +68,7 @@ impl Tree {
                 _ => Err(ErrorKind::Corrupt),
             };
         };
-        // The request was authorized by the rules of v2.
+        // Propose as root, because the request has already been authorized by the v2 rules.
         let root = Credentials::user("root");
         let deadline = Instant::now() + CONFLICT_TIMEOUT;
         while Instant::now() < deadline {

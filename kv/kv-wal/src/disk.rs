@@ -84,7 +84,7 @@ impl RealDisk {
     /// # Errors
     /// Fails if the directory cannot be created.
     pub fn new(dir: &Path) -> io::Result<Self> {
-        // A directory is safe once the one that lists it is synced.
+        // A new directory is durable only once its parent directory is synced.
         let above: Vec<&Path> = dir.ancestors().skip(1).take_while(|above| !above.exists()).collect();
         if !dir.exists() {
             std::fs::create_dir_all(dir)?;

@@ -42,7 +42,7 @@ impl Index {
         while self.first <= index && self.entries.pop_front().is_some() {
             self.first += 1;
         }
-        // Nothing kept: whatever comes next must follow the purged one.
+        // If no entries remain, the next entry must come after the purged index.
         if self.entries.is_empty() {
             self.first = self.first.max(index + 1);
         }

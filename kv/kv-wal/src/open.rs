@@ -51,14 +51,14 @@ pub(crate) fn open(disk: &dyn Disk, _: &Options) -> Result<Found, WalError> {
         end: 0,
         room: 0,
     };
-    // A segment is begun before its predecessor's last frame is needed no more, so only the last may be torn.
+    // A segment is begun only after its predecessor's frames are synced, so only the last segment may be torn.
     for (at, number) in numbers.iter().enumerate() {
         let file = disk.open(&name(*number), false).map_err(io("open", *number))?;
         let is_last = at + 1 == numbers.len();
         read_segment(&mut found, *number, file, is_last)?;
     }
     if !numbers.is_empty() {
-        // The last process may have ended between making a segment and making its name safe.
+        // The previous process may have exited between creating a segment and syncing the directory.
         disk.sync().map_err(|source| WalError::Io {
             what: "sync the directory of",
             file: "the log".into(),
@@ -87,7 +87,8 @@ fn read_segment(
     }
     if begun {
         while let Some(frame) = frame::decode(&data, at) {
-            // A segment's first frame may come after purged ones; within the log numbers follow each other.
+            // Frame numbers must be consecutive. The log's first frame may have any number, because earlier frames may
+            // have been purged.
             if frame.number != found.next_frame && !(found.segments.is_empty() && at == MAGIC.len()) {
                 break;
             }
@@ -95,7 +96,7 @@ fn read_segment(
                 apply(found, record, *payload + at, &mut segment);
             }
             found.next_frame = frame.number + 1;
-            // The segment's head is written with the first.
+            // The segment's header is written together with its first frame.
             last_frame = if at == MAGIC.len() { 0 } else { at };
             at += frame.size;
         }

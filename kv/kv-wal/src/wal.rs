@@ -184,7 +184,7 @@ impl Wal {
         }
         match segment.file.allocate(self.end + bytes) {
             Ok(()) => self.room = self.end + bytes,
-            // What was allocated before the disk was full is given back.
+            // Release the space that was allocated before the disk filled up.
             Err(error) if is_full(&error) => {
                 segment.file.truncate(self.room).map_err(io("cut", segment.number))?;
                 return Ok(false);
@@ -202,7 +202,7 @@ impl Wal {
         };
         for record in records {
             match record {
-                // The first entry of all may have any number.
+                // The first entry of an empty log may have any number.
                 Record::Entry(number, _) if empty => {
                     next = number + 1;
                     empty = false;
@@ -277,11 +277,13 @@ impl Wal {
         let previous = last.file.clone();
         let previous_end = self.end;
         let number = last.number + 1;
-        // It grows as it is written: on a tight disk, a whole segment would take the room that the state needs.
+        // The segment starts small and grows as it is written. On a nearly full disk, allocating all of it would take
+        // space that the state needs.
         match self.create_segment(number, self.reserve_step()) {
             Ok((file, room)) => self.begin_segment(number, file, room)?,
             Err(WalError::Io { what, source, .. }) if is_full(&source) => {
-                // Only the last segment may be torn, so the unused one must be gone for sure.
+                // Only the last segment may be torn, so the unused new segment must be durably removed before writes
+                // continue in the current segment.
                 if what != "create" {
                     self.disk.remove(&name(number)).map_err(io("remove", number))?;
                     self.disk.sync().map_err(io("sync the directory of", number))?;
@@ -363,7 +365,7 @@ fn allocate(file: &dyn DiskFile, usual: u64) -> std::io::Result<u64> {
             }
             Ok(()) => return Ok(length),
             Err(error) if is_full(&error) && length / 2 >= MIN_SEGMENT => {
-                // What was reserved before the disk was full stays with the file.
+                // A failed allocation leaves the file holding the space that it did get, so release that space.
                 file.truncate(0)?;
                 length /= 2;
             }

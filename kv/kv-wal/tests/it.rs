@@ -144,7 +144,7 @@ fn a_write_torn_at_any_byte_is_all_or_nothing() {
         let mut wal = open(&disk).unwrap_or_else(|error| panic!("torn at {torn}: {error}"));
         let found = Model::of(&wal);
         assert!(found == before || found == after, "torn at {torn}: {found:?}");
-        // The log goes on, and is whole once more.
+        // The recovered log accepts writes, and is intact when it is reopened.
         let next = found.next();
         wal.write(&[Record::Entry(next, Bytes::from_static(b"on"))]).expect("healthy");
         assert_eq!(open(&disk).expect("intact").reader().range().end, next + 1);
@@ -194,7 +194,8 @@ fn a_full_disk_stops_the_log_and_loses_nothing() {
             model.apply(&records);
         }
         disk.crash(Unsynced::Kept);
-        // The write that failed may be there (only its padding had no room), or not: its fate was never reported.
+        // The failed write was never acknowledged, so it may be present or absent. It is present if only its padding
+        // did not fit.
         let found = Model::of(&open(&disk).expect("torn tail at worst"));
         assert!(found == model || found == perhaps, "space {space}");
     }
@@ -202,7 +203,7 @@ fn a_full_disk_stops_the_log_and_loses_nothing() {
 
 #[test]
 fn a_write_that_finds_no_room_can_be_repeated() {
-    // Too little for the entry, or even to begin a segment.
+    // 500 bytes are too few for the entry, and 50 are too few even to begin a segment.
     for (entries, space) in (1..30).flat_map(|entries| [(entries, 500), (entries, 50)]) {
         let disk = SimDisk::default();
         let (mut wal, mut model) = filled(&disk, entries);
@@ -240,7 +241,7 @@ fn what_a_killed_process_had_not_synced_is_safe_once_it_was_read() {
     drop(wal);
     disk.set_faults(Faults::default());
     assert_eq!(Model::of(&open(&disk).expect("intact")), model, "the system still has it in memory");
-    // Others rely on it now.
+    // The entry has been read, so callers may rely on it, and it must survive a power cut.
     disk.crash(Unsynced::Lost);
     assert_eq!(Model::of(&open(&disk).expect("intact")), model);
 }

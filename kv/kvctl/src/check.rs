@@ -162,7 +162,7 @@ impl Writes<'_> {
         let value = Bytes::from(vec![0; self.value]);
         let mut writers = JoinSet::new();
         for _ in 0..self.clients {
-            // Each has a connection of its own.
+            // Each writer has its own connection.
             let client = Client::new(session.config.clone())?;
             writers.spawn(write_all(client, todo.clone(), value.clone()));
         }
@@ -173,7 +173,7 @@ impl Writes<'_> {
             Pace::PerSecond(rate, time) => (Duration::from_secs(1) / rate, u64::MAX, Some(began + time)),
             Pace::AsFastAsPossible(keys) => (Duration::from_nanos(1), keys, None),
         };
-        // Late ticks are made up for, so that there are as many as there should be.
+        // The interval catches up on missed ticks, so the total number of requests matches the rate.
         let mut ticks = interval(every);
         let mut shown = 0;
         for number in 0..max_requests {

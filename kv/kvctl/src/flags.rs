@@ -16,7 +16,8 @@ pub(crate) use session::Session;
 /// Read and write a key-value store: kvd or etcd
 #[derive(Parser)]
 #[command(name = "kvctl", disable_version_flag = true, infer_subcommands = true)]
-// Below a command's own flags. They are short, so that each stands in one line.
+// The help lists the global options below a command's own flags. Their descriptions are short, so that each fits on one
+// line.
 #[command(next_help_heading = "Global options, also as ETCDCTL_ENDPOINTS and so on")]
 pub(crate) struct Args {
     /// Comma-separated gRPC endpoints
@@ -57,7 +58,7 @@ pub(crate) struct Args {
     #[arg(long, global = true, env = "ETCDCTL_CERT", hide_env = true, value_name = "FILE")]
     cert: Option<PathBuf>,
     /// Its key
-    // Commands have a word of their own called `key`; the two must not share an id.
+    // Subcommands have their own argument named `key`, so this flag needs a different id.
     #[arg(id = "tls-key", long = "key", value_name = "FILE", global = true)]
     #[arg(env = "ETCDCTL_KEY", hide_env = true)]
     key: Option<PathBuf>,
@@ -553,7 +554,7 @@ impl Args {
         let read =
             || Self::from_arg_matches(&with_values(crate::command()).try_get_matches_from(args.clone())?);
         read().map_err(|error| match error.kind() {
-            // The help of the plain commands is easier to read.
+            // Show the help as it is without `with_values`, because that version is easier to read.
             clap::error::ErrorKind::DisplayHelp => match crate::command().try_get_matches_from(args) {
                 Err(help) => help,
                 Ok(_) => error,

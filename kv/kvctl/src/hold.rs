@@ -59,7 +59,7 @@ pub(crate) async fn lock(
     let mut command = tokio::process::Command::new(program);
     command.args(args).env("ETCD_LOCK_KEY", String::from_utf8_lossy(&ours.key).as_ref());
     let status = command.env("ETCD_LOCK_REV", ours.fence.to_string()).status().await;
-    // The lock is given back also when the command could not be run.
+    // The lock is released even if the command could not be run.
     session.client.resign(&ours).await?;
     lease.revoke().await?;
     let status = status?;

@@ -81,7 +81,7 @@ pub(crate) fn put_request(command: flags::Put, input: bool) -> Result<PutRequest
         None if input => {
             let mut value = Vec::new();
             std::io::stdin().read_to_end(&mut value)?;
-            // A call without input does not mean an empty value.
+            // Empty input counts as a missing value, not as an empty value.
             if value.is_empty() {
                 return Err(wrong());
             }

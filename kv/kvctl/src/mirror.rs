@@ -273,7 +273,7 @@ fn is_outage(error: &kv_client::Error) -> bool {
     match error {
         kv_client::Error::NoEndpoint { .. } | kv_client::Error::Timeout(_) => true,
         kv_client::Error::Etcd(kind) => Status::from(*kind).code() == Code::Unavailable,
-        // A broken connection has any of these.
+        // A broken connection can produce any of these codes.
         kv_client::Error::Status(status) => {
             matches!(status.code(), Code::Unavailable | Code::Unknown | Code::Cancelled | Code::Internal)
         }

@@ -41,7 +41,8 @@ pub(crate) async fn save(session: &Session, args: &[String]) -> Result<ExitCode,
     let mut client = MaintenanceClient::new(source(&session.client).await.map_err(failed)?)
         .max_decoding_message_size(64 << 20);
     let blobs = client.snapshot(SnapshotRequest {}).await.map_err(|status| failed(status.into()))?;
-    // What an interrupted save has left would keep its mode. If it cannot be removed, the next line says so.
+    // Remove any file left by an interrupted save, since reusing it would keep its permissions. If the removal fails,
+    // `create_new` below reports an error.
     let _ = std::fs::remove_file(&part);
     let mut out = File::options().write(true).create_new(true).mode(0o600).open(&part).map_err(io_failed)?;
     let mut blobs = blobs.into_inner();

@@ -32,7 +32,8 @@ pub(crate) async fn auth(session: &Session, out: Output, command: Auth) -> Resul
     match command {
         Auth::Enable => {
             match done(client.auth_enable(pb::AuthEnableRequest {})).await {
-                // Who enables it wants a root that may do everything.
+                // Authentication requires the root user to have the root role, so create and grant the role, then
+                // retry.
                 Err(Error::Etcd(ErrorKind::RootRoleNotExist)) => {
                     let root = "root".to_owned();
                     match done(client.role_add(pb::AuthRoleAddRequest { name: root.clone() })).await {
@@ -189,7 +190,7 @@ pub(crate) async fn role(session: &Session, out: Output, command: Role) -> Resul
         }
         Role::RevokePermission { name: role, keys } => {
             let (key, range_end) = keys_of(&keys, REVOKE)?;
-            // As it was typed: an empty key is sent as a zero byte.
+            // Show the key as it was typed. An empty key has been converted to a zero byte for the request.
             let typed = if key == "\0" { &[][..] } else { &key[..] };
             let what = if range_end.is_empty() {
                 format!("key {}", out.text(typed))

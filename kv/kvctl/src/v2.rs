@@ -124,7 +124,7 @@ enum Command {
 /// Rewrites Go-style flags such as `-ttl 60` with two dashes.
 fn with_two_dashes(mut args: Vec<OsString>) -> Vec<OsString> {
     let mut root = <Args as clap::CommandFactory>::command();
-    // Only a built command knows its global flags everywhere.
+    // clap propagates global flags to subcommands only when the command is built.
     root.build();
     let mut command = &root;
     for arg in args.iter_mut().skip(1).take_while(|arg| *arg != "--") {

@@ -125,7 +125,7 @@ fn by_package(mut filter: Targets, levels: &str) -> (Targets, Vec<String>) {
 /// Applies the log levels that the filter sets for `kvd` and `kvd::MODULE` to the corresponding [`LIBRARIES`] as well.
 fn with_libraries(filter: Targets) -> Targets {
     let mut levels: Vec<_> = filter.iter().collect();
-    // Of two levels for one target the later counts, which must be the more specific.
+    // If two levels apply to one target, the later level wins, so sort the more specific targets last.
     levels.sort_by_key(|(target, _)| target.len());
     let mut extended = filter.clone();
     for (target, level) in levels {
@@ -225,7 +225,7 @@ mod tests {
         let mut output = Output::open(path.to_str().expect("text"), Some(rotation)).expect("opened");
         for line in ["first 1\n", "second\n", "third 3\n"] {
             output.write_all(line.as_bytes()).expect("written");
-            // The names differ by the millisecond.
+            // Rotated files are named by the millisecond, so wait to get a different name.
             std::thread::sleep(std::time::Duration::from_millis(2));
         }
         assert_eq!(std::fs::read_to_string(&path).expect("there"), "third 3\n");

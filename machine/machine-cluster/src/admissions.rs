@@ -83,12 +83,12 @@ impl Admissions {
                 writes.insert(key.clone(), None);
             }
         }
-        // The first line of a certificate has its serial number.
+        // The first base64 line of a PEM certificate contains the serial number, so it identifies the CA.
         let has_ca = |roots: &String| ca.lines().nth(1).is_some_and(|line| roots.contains(line));
         // A rotation that was under way in the backup is left to finish again: nodes may have begun to follow it.
         let has_same_ca = restored.entries.get(ROOTS).map(has_ca);
         if has_same_ca != Some(true) {
-            // Without a record, the managers write a new one.
+            // Keep the current record and roots. If there is no current record, the managers write a new one.
             writes.extend([RECORD, ROOTS].map(|key| (key.to_owned(), self.entries.get(key).cloned())));
         }
         let kept = self
@@ -113,7 +113,8 @@ impl Admissions {
         let mut former_machines: Vec<String> =
             restored.below(MANAGERS).filter(|id| !present.contains(id)).map(str::to_owned).collect();
         if has_same_ca == Some(false) && !self.entries.is_empty() {
-            // The workers of another cluster would count as lost, and keep their names from the new ones.
+            // The backup may come from another cluster. Its workers would count as lost, and would block new workers
+            // from using their names.
             let mut others: BTreeSet<&str> = restored.below(MEMBERS).chain(restored.below(NODES)).collect();
             for id in self.below(NODES).chain(restored.below(MANAGERS)) {
                 others.remove(id);
@@ -121,11 +122,13 @@ impl Admissions {
             former_machines.extend(others.difference(&present).map(|id| (*id).to_owned()));
         }
         for id in &former_machines {
-            // A new machine may have its address, and would lose its vote in its place.
+            // A new machine may have the former machine's address, and would then lose its vote when the former machine
+            // is removed.
             writes.extend([MANAGERS, ROLES].map(|prefix| (format!("{prefix}{id}"), None)));
         }
         if !self.entries.is_empty() || has_same_ca == Some(false) {
-            // A replaced key must not return, and a copy of a cluster must not upload in the original's name.
+            // Keep the current backup settings. A restore must not bring back a replaced key, or let a copy of a
+            // cluster upload backups under the original's name.
             writes.extend([BACKUPS, UPLOADER].map(|key| (key.to_owned(), self.entries.get(key).cloned())));
         }
         writes.retain(|key, value| restored.entries.get(key) != value.as_ref());

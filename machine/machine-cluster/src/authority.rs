@@ -90,7 +90,7 @@ pub(crate) fn store(directory: &Path, authority: &Authority) -> Result<(), Failu
     let user = user.map_err(|error| Failure::because("could not create a certificate", &error))?;
     let _lock = lock_keys(directory)?;
     keyring::retire(directory)?;
-    // The root goes last: until then the next command starts again.
+    // `ca.pem` is written last, so that after an interruption the next command repeats the replacement.
     for (name, text, mode) in [
         ("ca-key.pem", &ca.key, 0o600),
         ("key.pem", &user.key, 0o600),
@@ -108,7 +108,7 @@ pub(crate) fn borrow(context: &Context, cluster: &MachineName) -> Result<Authori
     let root = machine_store::read(&context.store.cluster(cluster).join("ca.pem"))?;
     let read = |machine: &Machine| {
         let output = shell(machine).ok()?.root("cat /var/lib/fleet/tls/ca-key.pem").ok()?;
-        // Login scripts may write before the key.
+        // Login scripts may print output before the key.
         Authority::load(&String::from_utf8_lossy(&root), &output[output.find("-----BEGIN")?..]).ok()
     };
     cluster::machines(context, cluster)?.iter().filter(runs).find_map(read).ok_or_else(|| {

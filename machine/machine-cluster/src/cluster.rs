@@ -137,7 +137,7 @@ pub(crate) fn is_managed(machine: &Machine) -> bool {
 pub fn all_machines(context: &Context, name: &MachineName) -> Result<Vec<Machine>, Failure> {
     let mut machines = Vec::new();
     for machine in context.store.names()? {
-        // One that cannot be loaded is reported by `ls`.
+        // Skip a machine that cannot be loaded; `ls` reports it.
         let Ok(machine) = Machine::load(context, &machine) else { continue };
         if machine.record.host_options.cluster.as_ref() == Some(name) {
             machines.push(machine);

@@ -30,7 +30,7 @@ pub(crate) fn start(machine: &Machine, role: MemberRole) -> Result<(), Failure> 
         MemberRole::Manager => {
             "systemctl enable kv.service fleet.service && sync && systemctl restart kv.service fleet.service"
         }
-        // Both fleetd and rmachine take the directory for a sign of a manager.
+        // Remove `/var/lib/kv`, because both fleetd and rmachine treat a machine with that directory as a manager.
         MemberRole::Worker => {
             "systemctl disable --now kv.service && { test ! -d /var/lib/kv || rmdir /var/lib/kv; } && \
              systemctl enable fleet.service && sync && systemctl restart fleet.service"

@@ -79,7 +79,7 @@ pub fn check(context: &Context, url: &str) -> Result<(), Failure> {
 pub fn register(context: &Context, url: &str, entry: &str) -> Result<(), Failure> {
     let source = source(context, url)?;
     if matches!(source, Source::Nodes(_) | Source::File(_)) {
-        // Those are written by hand.
+        // Static node lists and files are maintained by hand.
         return Ok(());
     }
     runtime()?

@@ -43,7 +43,7 @@ pub fn warnings(context: &Context, cluster: &MachineName, member: &MachineName) 
     let read = || {
         missing(&Connection::open(context, cluster, TIMEOUT)?, &Applications::new(context, cluster, member))
     };
-    // `status` reports a store that does not answer by itself.
+    // Errors are ignored here, because `status` reports an unresponsive store separately.
     let missing = read().unwrap_or_default();
     missing
         .iter()

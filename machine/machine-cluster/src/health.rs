@@ -69,7 +69,8 @@ impl Reports {
     ) {
         let query = &|name: &MachineName| {
             let mut problems = of_engine(&engine_info(&Machine::load(context, name).ok()?));
-            // One slow request: the store has a leader, and this machine's fleetd reports no lag.
+            // A store timeout here means only one slow request, because the store has a leader and this machine's
+            // fleetd reports no lag.
             problems.retain(|it| !is_store_timeout(it) && !it.starts_with(STORE_SILENT));
             Some((name.clone(), problems))
         };
@@ -124,8 +125,8 @@ fn problems_in(health: &Value) -> Vec<String> {
 }
 
 fn expiry(name: &MachineName, error: &str) -> Option<String> {
-    // These are rustls' words, since a broken connection keeps only the text of its cause.
-    // An alert is the machine's verdict on our certificate.
+    // Match the text of rustls' messages, because a connection error keeps only the text of its cause. A TLS alert
+    // means that the machine rejected this workstation's certificate.
     let whose = if error.contains("alert") { "this workstation's certificate" } else { "its certificate" };
     let remedy = format!("if the clocks are right, `rmachine regenerate-certs {name}` issues another");
     error.to_lowercase().contains("expired").then(|| format!("{whose} for the cluster has expired; {remedy}"))

@@ -239,7 +239,7 @@ fn become_member(
     if plan.entries[&machine.record.name] == Entry::Found {
         printer.step(&format!("bootstrapping cluster {cluster}"));
     } else {
-        // It may have been in this cluster before.
+        // The machine may have been removed from this cluster earlier.
         eventually(context, JOIN_TIMEOUT, || Kv::of(context, cluster)?.readmit_machine(machine.record.id))?;
     }
     if needs_restart {

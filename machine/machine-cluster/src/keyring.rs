@@ -85,7 +85,7 @@ impl Keyring {
 
     /// Decides how to read the secrets of a backup that was taken under a CA other than the current one.
     pub(crate) fn open(&self, mut backup: Record, present: Option<&Record>) -> Secrets {
-        // A swarm keeps its data key for life, whichever workstation has rotated its CA.
+        // A swarm's data key never changes, even if another workstation has rotated the CA.
         if present.is_some_and(|it| !it.swarm.id.is_empty() && it.swarm.id == backup.swarm.id) {
             return Secrets::InPresentRecord;
         }
@@ -119,7 +119,8 @@ pub(crate) fn keep(directory: &Path, ca: &Pair) -> Result<(), Failure> {
         .map_err(|error| Failure::because(format!("could not create {}", former.display()), &error))?;
     let name = swarm_node::fingerprint(&ca.cert);
     let file = former.join(name).with_extension("pem");
-    // After an interrupted replacement, the file exists, and the key beside the old certificate is already the new one.
+    // Never overwrite the file. After an interrupted replacement of the CA, `ca` may pair the old certificate with the
+    // new key.
     if machine_store::is_there(&file)? {
         return Ok(());
     }

@@ -134,7 +134,7 @@ pub(crate) fn member_names(machine: &Machine, address: Ipv4Addr) -> Vec<String> 
 fn renew_member(context: &Context, machine: &Machine) -> Result<(), Failure> {
     let Some(cluster) = &machine.record.host_options.cluster else { return Ok(()) };
     let name = &machine.record.name;
-    // One on a bridge of the user's has no kv that rmachine manages.
+    // A machine on a user-provided bridge has no kv that rmachine manages.
     let Some(record) = cluster::find(context, cluster)? else { return Ok(()) };
     let Some(member) = record.members.get(name) else { return Ok(()) };
     // With expired certificates, kv does not answer.
@@ -179,11 +179,12 @@ fn request_from(shell: &Shell, id: Uuid) -> Result<String, Failure> {
         "PATH=/opt/rmachine/bin:$PATH; fleetctl create-key --help >/dev/null 2>&1 || exit 0; \
          mkdir -p /var/lib/fleet && fleetctl create-key {NEXT_KEY}"
     ))?;
-    // Login scripts may write before the request.
+    // Login scripts may print output before the request.
     if let Some(start) = output.find("-----BEGIN") {
         return Ok(output[start..].to_owned());
     }
-    // Releases up to 0.4.0 lack the command. Their key passes through this process, and is not stored here.
+    // Releases up to 0.4.0 lack `fleetctl create-key`. For them, this process generates the key and sends it to the
+    // machine without storing a copy.
     let SigningRequest { request, key } =
         SigningRequest::create(&id.simple().to_string()).map_err(|error| pki(&error))?;
     shell.write(NEXT_KEY, 0o600, key.as_bytes())?;
@@ -202,7 +203,7 @@ pub(crate) fn member_pair(
     if key_path.exists()
         && let Some(pair) = read_pair(&cert_path, &key_path)?
     {
-        // The machine may have booted with it.
+        // The role cannot be changed, because the machine may already have booted with this certificate.
         if let Some(former) = role_of(&pair.cert).filter(|former| *former != role) {
             return Err(Failure::new(format!(
                 "an interrupted create made this machine a {former}, not a {role}"

@@ -46,7 +46,7 @@ impl Members {
 
     /// Lists the members after a membership change. First waits briefly for this member to apply the change.
     async fn list_after(&self) -> Result<Vec<Member>, Status> {
-        // Without a quorum it hears nothing more: what it knows is an answer, too.
+        // Without a quorum this member cannot catch up. It then returns the list that it has.
         let _ = tokio::time::timeout(HEARD_WITHIN, self.core().view(false)).await;
         self.list()
     }
@@ -59,7 +59,7 @@ impl Members {
         }
         let voters: Vec<&Member> = after.iter().filter(|member| !member.is_learner).collect();
         let started = voters.iter().filter(|member| !member.name.is_empty()).count();
-        // Removing one that never started cannot make things worse.
+        // Removing a learner, or a member that never started, cannot endanger the quorum.
         let harmless = removing.name.is_empty() || removing.is_learner;
         if !is_quorum(started, voters.len()) && !harmless {
             Err(ErrorKind::MemberNotEnoughStarted.into())
@@ -241,7 +241,7 @@ impl cluster_server::Cluster for Members {
         &self,
         request: Request<MemberListRequest>,
     ) -> Result<Response<MemberListResponse>, Status> {
-        // Clients look for the members before they log in.
+        // No authentication is required, because clients list the members before they log in.
         if request.into_inner().linearizable {
             self.core().view(false).await?;
         }

@@ -171,7 +171,8 @@ impl Concurrency {
                     return Err(ErrorKind::LeaseNotFound.into());
                 }
                 if oldest(&view, name)?.is_some_and(|pair| pair.key == *key) {
-                    // Nothing of this may be stale: another member may know that the lease has ended.
+                    // Confirm with a linearizable read, because another member may already know that the lease has
+                    // ended.
                     let view = self.core.view(false).await?;
                     if !is_there(&view)? {
                         return Err(ErrorKind::LeaseNotFound.into());
@@ -212,7 +213,7 @@ impl Concurrency {
         }
         let delete = DeleteRangeRequest { key: key.clone(), ..Default::default() };
         let success = vec![RequestOp { request: Some(OpRequest::RequestDeleteRange(delete)) }];
-        // The token of a client that waited for long may have ended.
+        // Act under the user's name, because the client's token may have expired during a long wait.
         let user = Credentials::user(&queue_entry.user);
         let reply = self.txn(&user, TxnRequest { compare, success, failure: Vec::new() }).await?;
         if !reply.succeeded && !queue_entry.is_new {

@@ -71,7 +71,8 @@ impl lease_server::Lease for Leases {
                 let id = request?.id;
                 credentials.check_lease(id)?;
                 core.authorize_if_strict(&core.node.view(), &credentials, |rights| rights.lease(id)).await?;
-                // Were it from afterwards, it could be of a revision by which the lease had ended.
+                // The header is taken before the renewal. A later header could carry a revision at which the lease had
+                // already ended.
                 let header = core.header_now();
                 let ttl = core.lessor.keep_alive(id).await?;
                 Ok(LeaseKeepAliveResponse { header, id, ttl })

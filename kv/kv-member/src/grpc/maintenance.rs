@@ -32,11 +32,13 @@ impl maintenance_server::Maintenance for Maintenance {
         let credentials = Credentials::by(&request);
         let request = request.into_inner();
         if request.action() == AlarmAction::Get {
-            // This is how `endpoint health` notices: etcd lists alarms through its log.
+            // `endpoint health` relies on this call failing when writes are stuck, because etcd lists alarms through
+            // its log.
             if let Some(problem) = self.core.sync_problem() {
                 return Err(Status::deadline_exceeded(problem));
             }
-            // Monitoring asks without a token, and also a member that is behind for its full disk.
+            // Monitoring lists alarms without a token. A member that is stalled by a full disk cannot catch up, so it
+            // answers from its local state.
             let view = self.core.view(self.core.node.is_stalled()).await?;
             let mut alarms = self.core.alarms(&view).map_err(storage)?;
             alarms.retain(|raised| request.alarm() == AlarmType::None || raised.alarm == request.alarm);

@@ -61,7 +61,7 @@ impl watch_server::Watch for Watches {
                 let request = match next {
                     Ok(Some(WatchRequest { request_union: Some(request) })) => request,
                     Ok(Some(_)) => continue,
-                    // The client has said all it has to say, and still listens.
+                    // The client has closed its side of the stream, but still receives events.
                     Ok(None) => {
                         out.closed().await;
                         break;
@@ -71,11 +71,11 @@ impl watch_server::Watch for Watches {
                         break;
                     }
                 };
-                // Who does not take answers is not listened to meanwhile.
+                // Backpressure: a client's requests wait while its queue of responses is full.
                 let Ok(room) = out.clone().reserve_owned().await else { break };
                 let message = match request {
                     RequestUnion::CreateRequest(mut request) => {
-                        // A watch of no key begins with the first there can be.
+                        // An empty key stands for the smallest possible key.
                         if request.key.is_empty() {
                             request.key = Bytes::from_static(&[0]);
                         }

@@ -41,7 +41,7 @@ pub(super) fn fragments(response: WatchResponse, max_bytes: usize) -> Vec<WatchR
     let mut size = overhead;
     for event in events {
         let length = event.encoded_len();
-        // Its tag and length come before it.
+        // In protobuf, each event is preceded by its tag and its length.
         let length = length + prost::length_delimiter_len(length) + 1;
         if !piece.events.is_empty() && size + length >= max_bytes {
             pieces.push(std::mem::replace(&mut piece, head.clone()));

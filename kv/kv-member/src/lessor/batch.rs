@@ -48,7 +48,7 @@ impl Batcher {
             let ids = batch.iter().flat_map(|(id, _)| id.to_be_bytes());
             let request: Bytes = [MARK].into_iter().chain(ids).collect();
             let reply = match send(request).await {
-                // Also what an older leader's refusal comes as.
+                // This error also results when a leader of an earlier release rejects the batch.
                 Err(ErrorKind::TimeoutDueToConnectionLost) => Ok(Bytes::new()),
                 reply => reply,
             };

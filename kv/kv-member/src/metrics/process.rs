@@ -11,10 +11,10 @@ const TICKS: f64 = 100.0;
 
 pub(super) fn render(page: &mut Page) {
     let Ok(stat) = fs::read_to_string("/proc/self/stat") else { return };
-    // The name, in parentheses, may hold anything.
+    // The process name, in parentheses, may itself contain spaces and parentheses.
     let Some((_, after)) = stat.rsplit_once(") ") else { return };
     let fields: Vec<f64> = after.split(' ').map(|field| field.trim().parse().unwrap_or(0.0)).collect();
-    // Counted from the state, which is the third field of the file.
+    // `number` is a field number from proc(5). `fields` begins with field 3, the process state.
     let field = |number: usize| fields.get(number - 3).copied().unwrap_or(0.0);
     let cpu = (field(14) + field(15)) / TICKS;
     page.one("process_cpu_seconds_total", "counter", "Total user and system CPU time spent in seconds.", cpu);

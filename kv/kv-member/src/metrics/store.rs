@@ -110,7 +110,7 @@ fn histograms(core: &Core, page: &mut Page) {
             "Whole compactions.",
             &statistics.sweeps,
         ),
-        // The stored state is what the log is cut behind: etcd's snapshot file.
+        // The state file corresponds to etcd's snapshot file: writing it allows the log to be purged.
         ("debugging_snap_save_total_duration_seconds", "Writes of the state's file.", state),
     ] {
         let name = format!("etcd_{name}");

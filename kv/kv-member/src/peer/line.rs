@@ -255,7 +255,8 @@ pub(crate) async fn serve(
     }
     let [cluster, to, from] = ids;
     let ended = answer_all(answering, Parties { cluster, to, from }, wire).await;
-    // A line that was meant for another member says nothing about its caller.
+    // Report the hang-up only if the connection was meant for this member. Otherwise its closing is no sign that the
+    // caller has exited.
     if let Ok((node, _)) = answering.check(cluster, to) {
         node.hung_up(from).await;
     }

@@ -65,7 +65,7 @@ pub(super) fn response(body: Body, edit: Option<Edit>) -> Body {
 
 /// Returns the body with each message edited; trailers pass unchanged.
 fn edited(body: Body, edit: Option<Edit>) -> Body {
-    // An error is headers alone, and must stay so.
+    // A gRPC error response consists only of headers, and must not gain a body.
     if http_body::Body::is_end_stream(&body) {
         return body;
     }

@@ -79,7 +79,7 @@ impl Namespace {
 
     fn add_to_range(&self, key: &mut Bytes, end: &mut Bytes) {
         *key = self.prefixed(key);
-        // "To the end of all keys" ends with the namespace.
+        // A range end of `\0` means "to the last key", which here is the end of the namespace.
         if end[..] == [0] { *end = prefix_end(&self.prefix) } else { self.add(end) }
     }
 

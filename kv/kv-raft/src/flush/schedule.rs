@@ -213,11 +213,11 @@ mod tests {
         assert_eq!(cut(&options, 900, small(900), 0), (0, false));
         assert_eq!(cut(&options, 1100, small(1100), 0), (100, true));
         assert_eq!(cut(&options, 1150, small(1150), 100), (150, false), "too little to be worth it");
-        // Entries of 10 KiB: a hundred are kept by size, and twice as many are too many.
+        // With entries of 10 KiB, about a hundred fit in `kept_bytes`, and a purge is due at twice that number.
         let large = |last: u64| (last * 10_240, last + 1 - 102);
         assert_eq!(cut(&options, 150, large(150), 0), (47, false));
         assert_eq!(cut(&options, 250, large(250), 0), (147, true));
-        // What is not stored yet is kept, however large.
+        // Entries that are not yet in the stored state are kept, however large the log is.
         assert_eq!(cut(&options, 120, (250 * 10_240, 149), 0), (20, true));
         assert_eq!(cut(&options, 50, (250 * 10_240, 149), 0), (0, false));
     }

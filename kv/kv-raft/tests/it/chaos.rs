@@ -286,7 +286,7 @@ async fn client_of(world: Arc<World>, node: Node, mut rng: Rng) {
 async fn put(world: &World, node: &Node, key: String, value: String) {
     let began = now();
     let request = PutRequest { key: key.clone().into(), value: value.clone().into(), ..Default::default() };
-    // What fails may have happened or not; the final history decides.
+    // A failed write may or may not have been applied; the final history shows which.
     if let Ok(reply) = node.propose(Op { op: Some(op::Op::Put(request)) }).await
         && let Some(reply::Reply::Put(reply)) = reply.reply
     {
@@ -534,7 +534,7 @@ fn run_seeds(first: u64) {
         }
     }
     println!("{checked} answers checked, {total:?}");
-    // Fault injection that never sends a snapshot or changes the members proves less than it says.
+    // The runs prove little unless they included snapshot transfers, membership changes and crashes.
     assert!(few || is_covered, "{total:?}");
 }
 

@@ -65,7 +65,7 @@ pub(crate) fn simulate<F: Future<Output = ()>>(work: F) {
 async fn put(node: &Node, history: &History, key: String, value: String) {
     let began = history.epoch.elapsed();
     let request = PutRequest { key: key.clone().into(), value: value.clone().into(), ..Default::default() };
-    // What fails may have happened or not; the final history decides.
+    // A failed write may or may not have been applied; the final history shows which.
     if let Ok(reply) = node.propose(Op { op: Some(op::Op::Put(request)) }).await
         && let Some(reply::Reply::Put(reply)) = reply.reply
     {
@@ -358,7 +358,8 @@ async fn gives_vote(cluster: &Cluster, member: u64, term: u64, candidate: u64) -
     let node = cluster.nodes().into_iter().find(|node| node.id() == member).expect("up");
     let send_request = async |term: u64, last_log_id| {
         let mut request = VoteRequest::<TypeConfig>::new(Vote::new(term, candidate), last_log_id);
-        // As if the leader had sent the candidate: no lease holds the member back.
+        // Pretend that the leader is handing over to the candidate, so that the leader's lease does not stop the member
+        // from voting.
         request.leadership_transfer = true;
         let payload = postcard::to_stdvec(&request).expect("encodes");
         let answer = node.answer(Kind::Vote, payload.into()).await.expect("answers");
@@ -376,7 +377,7 @@ fn a_planted_lost_vote_is_noticed() {
             let mut cluster = Cluster::start(3, 3, options()).await;
             let leader = ready(&cluster).await;
             let voter = (1..=3).find(|id| *id != leader.id()).expect("a follower");
-            // Alone, it hears of no other vote.
+            // Isolate the voter, so that it sees only this test's vote requests.
             cluster.isolate(&[voter], false);
             let term = leader.term() + 5;
             let before = cluster.stored_vote(voter).expect("it voted before");
@@ -410,7 +411,7 @@ fn a_leader_that_restarts_remembers_what_it_committed() {
             for number in 0..20 {
                 put(&leader, &history, "k".into(), format!("v{number}")).await;
             }
-            // Back before the others notice.
+            // Restart the leader before the other members notice its crash.
             cluster.crash(leader.id()).await;
             cluster.boot(leader.id()).await;
             let back = cluster.nodes().into_iter().find(|node| node.id() == leader.id()).expect("up");

@@ -19,7 +19,7 @@ use crate::{
 pub(crate) async fn start() -> (Cluster, Node) {
     let cluster = Cluster::start(3, 1, Options::default()).await;
     ready(&cluster).await;
-    // Until the first purge of the log is done.
+    // Wait for the first purge of the log to finish.
     sleep(Duration::from_secs(2)).await;
     let leader = ready(&cluster).await;
     (cluster, leader)
@@ -189,7 +189,7 @@ fn a_deposed_leader_ends_no_lease() {
         };
         let (ended, ()) = tokio::join!(old.propose_as_leader(term, vec![expire()]), heal);
         assert!(ended.is_err() && !old.is_leader());
-        // As earlier releases do.
+        // Forward the expiry to the new leader, as earlier releases do.
         old.propose(expire()).await.expect("the new leader replies");
         assert!(old.linearizable().await.expect("a quorum").lease(7).expect("read").is_some());
     });
@@ -202,13 +202,13 @@ fn a_survivors_backup_has_the_last_write_before_a_power_cut() {
         let put = PutRequest { key: "last".into(), ..PutRequest::default() };
         leader.propose(Op { op: Some(op::Op::Put(put)) }).await.expect("acknowledged");
         let acknowledged = leader.revision();
-        // Until all three have it in their logs.
+        // Wait until all three members have the write in their logs.
         sleep(Duration::from_millis(50)).await;
         cluster.crash_all(&[1, 2, 3]).await;
         for id in 1..=3 {
             cluster.boot(id).await;
             let survivor = cluster.nodes().pop().expect("one runs");
-            // Mostly without the write, unless the member happened to store that it was committed.
+            // The served revision lacks the write, unless the member happened to record the commit before the crash.
             let served = survivor.view().revision();
             assert_eq!(survivor.view_for_backup().expect("read").revision(), acknowledged);
             assert_eq!(survivor.view().revision(), served, "a backup commits nothing");

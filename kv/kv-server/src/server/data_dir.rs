@@ -50,7 +50,7 @@ pub(super) fn prepare(data_dir: &Path, member_dir: &Path) -> Result<File, Server
     }
     if !format.exists() {
         kv_bootstrap::write(&format, format!("{FORMAT}\n").as_bytes()).map_err(failed)?;
-        // The member's directory is new as well, and perhaps the one above.
+        // The member's directory is new, and the data directory may be new too, so sync the parent of each.
         File::open(data_dir).and_then(|dir| dir.sync_all()).map_err(failed)?;
         let above = data_dir.parent().filter(|above| !above.as_os_str().is_empty());
         File::open(above.unwrap_or(Path::new("."))).and_then(|dir| dir.sync_all()).map_err(failed)?;

@@ -115,7 +115,7 @@ pub(super) fn defragment(flags: &StorageFlags, store: &dyn Store, view: &View) -
         image::each_piece(view, &mut |piece| copy.add(image::pairs(piece)?))?;
         copy.finish()
     });
-    // A full disk is no reason not to serve.
+    // The member can still serve if the disk has no room for the copy.
     let Ok(copy) = copy.inspect_err(|error| tracing::warn!(%error, "could not defragment")) else {
         return Ok(false);
     };

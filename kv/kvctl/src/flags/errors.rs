@@ -42,7 +42,7 @@ pub(crate) fn ended(error: &Error) -> ExitCode {
             let _ = error.print();
             return ExitCode::SUCCESS;
         }
-        // A group of commands by itself prints what it has.
+        // A command group without a subcommand prints its list of subcommands.
         ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand | ErrorKind::MissingSubcommand => {
             put!("{}", error.render());
             return ExitCode::SUCCESS;

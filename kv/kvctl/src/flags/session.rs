@@ -73,7 +73,7 @@ impl Args {
         if let Some((user, password)) = self.credentials()? {
             match client.stay_logged_in(&user, &password).await {
                 Ok(token) => config.token = Some(token),
-                // Then no credentials are needed.
+                // With authentication disabled, no credentials are needed.
                 Err(Error::Etcd(ErrorKind::AuthNotEnabled)) => {}
                 Err(error) => return Err(refused(error.into())),
             }

@@ -138,7 +138,8 @@ fn write(dir: &Path, mut snapshot: impl Read, restored: &mut Restored, bump: i64
     let checksum = digest.finalize();
     out.write_all(&checksum)?;
     out.sync_all()?;
-    // Members with other data, such as those from before the restore, then have another cluster id and are refused.
+    // The token includes the snapshot's checksum. Members with other data, such as members from before the restore,
+    // therefore have a different cluster id and are refused.
     let fingerprint = checksum[..8].iter().fold(0, |all, byte| all << 8 | u64::from(*byte));
     restored.token = format!("{}-{fingerprint:016x}-{bump}", restored.token);
     let description = if bump == 0 { restored.text() } else { restored.text_with_bump(bump) };

@@ -43,7 +43,7 @@ pub(super) enum Command {
     /// Set the value of a key
     Set {
         key: Option<String>,
-        // A list that allows hyphens would swallow the flags after it.
+        // `value` is separate from `rest`, because a list that allowed hyphens would swallow the flags after it.
         #[arg(allow_hyphen_values = true)]
         value: Option<String>,
         #[arg(hide = true)]
@@ -337,7 +337,7 @@ impl<'c> Watch<'c> {
             let fields = Fields::default().with("wait", true).flag("recursive", self.recursive);
             let fields = form(&fields.number("waitIndex", self.next).pairs);
             let answer = self.client.wait(&format!("{}?{fields}", self.path)).await?;
-            // A poll without news ends after a while.
+            // A long poll that sees no change eventually ends with an empty body.
             if answer.text.trim().is_empty() {
                 continue;
             }

@@ -39,7 +39,7 @@ impl Rotation {
                 "maxage" => rotation.days = number()?,
                 "localtime" => rotation.local_time = switch()?,
                 "compress" => rotation.compress = switch()?,
-                // The log does not exist yet.
+                // Logging is not set up yet, so print to stderr.
                 _ => eprintln!("warning: --log-rotation-config-json: unknown key `{key}`"),
             }
         }
@@ -58,7 +58,7 @@ impl Rotation {
     pub(super) fn tidy_in_background(self, path: &Path) {
         static ONE_AT_A_TIME: Mutex<()> = Mutex::new(());
         let path = path.to_owned();
-        // A file that a failure leaves behind is seen to at the next rotation.
+        // If this fails, the next rotation processes the files that are left.
         let _ = std::thread::Builder::new().name("log-rotation".into()).spawn(move || {
             let _turn = ONE_AT_A_TIME.lock().unwrap_or_else(PoisonError::into_inner);
             if let Err(error) = self.tidy(&path) {
@@ -73,7 +73,7 @@ impl Rotation {
 
     fn tidy(self, path: &Path) -> io::Result<()> {
         let mut old = old_files(path)?;
-        // Newest first; of a file and its unfinished archive, the file.
+        // Sort the newest first. A file comes before its own unfinished archive.
         old.sort_by(|a, b| b.0.cmp(&a.0).then_with(|| a.1.cmp(&b.1)));
         let mut stamps: Vec<DateTime> = old.iter().map(|(stamp, _)| *stamp).collect();
         stamps.dedup();

@@ -58,17 +58,17 @@ async fn story(client: Client) {
     stands.abort();
     becomes(&client, "lock", 1).await;
     becomes(&client, "election", 1).await;
-    // So the next one gets what the first gives back.
+    // The cancelled call has left the queue, so the next waiter gets the lock when the holder releases it.
     let next = tokio::spawn(lock(leases[2]));
     becomes(&client, "lock", 2).await;
     client.delete(format!("lock/{:x}", leases[0])).await.expect("unlocked");
     timeout(TIMEOUT, next).await.expect("in time").expect("no panic").expect("locked");
-    // Who holds a lock and asks again keeps it, whatever becomes of the question.
+    // A holder that requests the lock again keeps the lock, even if that request is cancelled.
     timeout(Duration::from_millis(1), lock(leases[2])).await.ok();
     lock(leases[2]).await.expect("still its own");
     assert_eq!(queue(&client, "lock").await, 1);
 
-    // The end of a call that the client has repeated does not take the key from the repetition.
+    // If a client has repeated a call, cancelling the first call must not delete the key that the second call uses.
     let first = tokio::spawn(lock(leases[0]));
     becomes(&client, "lock", 2).await;
     let second = tokio::spawn(lock(leases[0]));
@@ -80,7 +80,8 @@ async fn story(client: Client) {
     };
     timeout(TIMEOUT, repeated).await.expect("the second call arrives");
     first.abort();
-    // A later withdrawal shows that the member has dealt with that one.
+    // Cancel another call and wait for the effect, which shows that the member has also handled the cancellation of
+    // `first`.
     let witness = tokio::spawn(campaign(leases[1]));
     becomes(&client, "election", 2).await;
     witness.abort();

@@ -117,12 +117,12 @@ const TABLE: &[(&str, &str, &str)] = &[
     ("member list", "", ""),
     ("endpoint status", "", ""),
     ("alarm list", "", ""),
-    // What its own daemon does.
+    // Requests that the machine's own daemon makes.
     ("put /_coreos.com/fleet/machine/m1 x", "", ""),
     ("put /_coreos.com/fleet/state/m1/a.service x", "", ""),
     ("del /_coreos.com/fleet/state/m1/ --prefix", "", ""),
     ("get /_coreos.com/fleet/machine/ /_coreos.com/fleet/unit0", "", ""),
-    // What is other machines' and the scheduler's.
+    // Keys that belong to other machines or to the scheduler.
     ("put /_coreos.com/fleet/unit/a.service x", "", FLEET),
     ("put /_coreos.com/fleet/global/a.service x", "", FLEET),
     ("put /_coreos.com/fleet/machine/m2 x", "", FLEET),
@@ -182,7 +182,7 @@ fn a_workers_certificate_opens_its_own_part_and_what_is_everybodys() {
     }
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
 
-    // A lease is whose keys hang on it.
+    // Access to a lease depends on the keys that are attached to it.
     let lease = |who: &Identity, key: &str| {
         let granted = who.etcdctl(&layout.client, "lease grant 600", "").expect("granted");
         let id = granted.split(' ').nth(1).expect("lease ID granted").to_owned();

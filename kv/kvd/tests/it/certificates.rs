@@ -131,7 +131,7 @@ fn members_form_a_cluster_with_self_signed_certificates() {
         .map(|name| Layout::new(name, dir.path()))
         .map(|it| Layout { peer: it.peer.replace("http", "https"), ..it });
     let cluster = layouts.each_ref().map(|it| format!("{}={}", it.name, it.peer)).join(",");
-    // With a write timeout, TLS runs over connections of the member's own making.
+    // With a write timeout, TLS runs over connections that the member opens itself.
     let flags = ["--peer-auto-tls", "--raft-write-timeout=5s", "--initial-cluster", &cluster];
     let members = layouts.map(|it| Member::start(KVD, &it, &flags));
     serves(&members[0].client);

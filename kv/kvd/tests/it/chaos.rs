@@ -36,7 +36,7 @@ impl Process {
     fn start(&mut self) {
         let mut command = Command::new("ip");
         command.args(["netns", "exec", &self.space, KVD]).args(&self.args);
-        // `ip netns exec` becomes the program: its process is the member's.
+        // `ip netns exec` replaces itself with the program, so the child process is the member.
         self.child = Some(command.stdout(Stdio::null()).stderr(Stdio::null()).spawn().expect("it starts"));
     }
 
@@ -217,7 +217,8 @@ impl Chaos {
         let others: Vec<usize> = self.all().into_iter().filter(|at| *at != old).collect();
         self.members.get_mut(&old).expect("there").end("-KILL");
         self.members.remove(&old);
-        // The dead may have led: the others need a moment, and an answer may get lost though the change was applied.
+        // The killed member may have been the leader. Wait for the others to recover, or the reply to a change could be
+        // lost even though the change was applied.
         self.healthy().await;
         let client = self.client(&others, Duration::from_secs(5));
         let listed = client.members().await.expect("a quorum is there");
@@ -408,7 +409,7 @@ async fn run_scenario(mut chaos: Chaos) {
     let mut hashes = BTreeSet::new();
     for at in members {
         let one = chaos.client(&[at], Duration::from_secs(10));
-        // It has everything up to the end when it answers a read.
+        // Once the member answers a linearizable read, it has applied everything up to the final revision.
         one.get("healthy?").await.expect("reads");
         let mut maintenance = pb::maintenance_client::MaintenanceClient::new(one.channel());
         let reply = maintenance.hash_kv(pb::HashKvRequest { revision: end }).await.expect("hashed");
@@ -433,7 +434,7 @@ fn members_in_trouble_never_lie() {
     for at in 0..MEMBERS {
         chaos.add(at, &names.join(","), "new");
     }
-    // Namespaces belong to threads: one thread, and a runtime that stays on it.
+    // Namespaces are per thread, so the test gets its own thread and a runtime that stays on that thread.
     let story = std::thread::spawn(move || {
         chaos.network.enter();
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");

@@ -69,7 +69,7 @@ fn a_killed_leader_is_replaced_before_its_lease_ends() {
     let leader = members.iter().position(leads).expect("one leads");
     members[leader].kill();
     let other = members[(leader + 1) % 3].client.clone();
-    // Of a leader that is only silent they would be sure after ten seconds at the earliest.
+    // If the followers waited for the election timeout, replacing the leader would take at least ten seconds.
     eventually("writes go on", Duration::from_secs(9), || {
         equal!(text(&other, &["put", "after", "kill"]), "OK\n")
     });
@@ -124,7 +124,7 @@ fn the_leader_follows_a_member_to_its_new_peer_urls() {
     let other = members[(moving + 1) % 3].client.clone();
     let listed = text(&other, &["member", "list"]);
     let id = listed.lines().find(|line| line.contains(&layout.peer)).and_then(|line| line.split(',').next());
-    // Nothing listens on the first.
+    // Nothing listens on the first URL.
     let [unused, peer] = [(); 2].map(|()| Layout::new("", dir.path()).peer);
     let urls = format!("--peer-urls={unused},{peer}");
     assert!(text(&other, &["member", "update", id.expect("listed"), &urls]).contains("updated"));
@@ -151,7 +151,7 @@ fn a_saved_snapshot_begins_a_new_cluster() {
     serves(&one.client);
     assert_eq!(text(&one.client, &["put", "k", "v1"]), "OK\n");
     assert_eq!(text(&one.client, &["put", "k", "v2"]), "OK\n");
-    // etcdctl calls the file its own after saving; only ours knows what is in it.
+    // etcdctl can save the snapshot, although it does not understand kvd's format.
     text(&one.client, &["snapshot", "save", &file]);
     let cluster = format!("new={}", new.peer);
     let two = Member::start(KVD, &new, &["--initial-cluster", &cluster, "--initial-snapshot", &file]);

@@ -35,7 +35,8 @@ fn the_last_member_goes_on_without_the_others_and_takes_new_ones() {
         "another cluster"
     );
 
-    // From now on it is a cluster of one. The others still are a quorum of the old one; they must not go on.
+    // The member remains a cluster of one, even without the flag. The other two still form a quorum of the old cluster,
+    // but must stop.
     last.kill();
     let last = Member::start(KVD, &layouts[2], &[]);
     serves(&last.client);

@@ -45,7 +45,7 @@ fn a_full_disk_stops_writes_and_not_reads() {
         eventually("it serves", Duration::from_secs(30), || put(&member).is_ok());
 
         let rest = disk.at.join("rest").to_string_lossy().into_owned();
-        // It ends when no byte is left.
+        // `dd` ends when the disk is completely full.
         run("dd", &["if=/dev/zero", &format!("of={rest}"), "bs=64k", "status=none"]);
         assert_eq!(put(&member), Err(Some(ErrorKind::NoSpace)));
         for _ in 0..2 {
@@ -120,7 +120,7 @@ fn a_store_that_filled_its_disk_says_so_and_is_recovered_while_it_runs() {
         assert!((15..100).contains(&stored), "{stored}");
         assert_eq!(put(&member), Err(Some(ErrorKind::NoSpace)));
         reports_full_disk(&member, "is nearly full");
-        // What stays is too much for a copy beside it.
+        // The remaining data is too large for a copy to fit, so the file must be defragmented in place.
         (10..stored).for_each(|number| deletes(&member, &format!("large/{number:03}")));
         let revision = block_on(async { client(&member).status().await }).expect("answers").header;
         text(&member.client, &["compact", &revision.unwrap_or_default().revision.to_string()]);
@@ -163,7 +163,7 @@ fn members_with_full_disks_stay_up_and_recover() {
             written.is_ok() && !is_healthy(&members[full]) && !leads(&members[full])
         });
 
-        // The others go on, with more than its log can hold.
+        // The other members continue, and write more than the full member's log can hold.
         fill(&layouts[full].data);
         for number in 0..20 {
             eventually("the others write", TIMEOUT, || put_large(&members[second], number).is_ok());
@@ -184,7 +184,7 @@ fn members_with_full_disks_stay_up_and_recover() {
                 && text(&members[full].client, &["get", "large/019", "--keys-only"]).contains("019")
         });
 
-        // Without a quorum that has room, what is left serves deletions.
+        // When the members with free space are not a quorum, the remaining space is reserved for deletions.
         eventually("the third refuses too, and knows why", TIMEOUT, || {
             // They cut their logs first, which makes room once.
             for at in [full, second] {

@@ -75,7 +75,7 @@ fn text(blocks: &[Block]) -> String {
 }
 
 fn blocks(text: &str) -> Vec<String> {
-    // Of a minute or a hundred seconds a little more or less is left, as it happens.
+    // Mask the time left on leases of 60 or 100 seconds, because it varies from run to run.
     let text = (30..100).fold(text.to_owned(), |text, left| {
         let text = text.replace(&format!("\"TTL\":\"{left}\""), "\"TTL\":\"LEFT\"");
         let text = text.replace(&format!("\"TTL\" : {left}\n"), "\"TTL\" : LEFT\n");

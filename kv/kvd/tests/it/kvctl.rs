@@ -19,7 +19,7 @@ pub(crate) fn program() -> Option<PathBuf> {
         must_run::skip("kvctl is not built: cargo build -p kvctl");
         return None;
     }
-    // Whether members serve is found out by etcdctl.
+    // The tests also need etcdctl, to check whether members are serving.
     has("etcdctl").then_some(program)
 }
 

@@ -97,7 +97,7 @@ fn what_moves_in_etcd_moves_here() {
     let their_end = series(&theirs);
     let moved =
         |name: &str, start: &BTreeMap<String, f64>, end: f64| start.get(name).copied().unwrap_or(0.0) != end;
-    // Sizes go by pages, and their direction by what a defragmentation finds.
+    // Database sizes are not compared: they change by whole pages, and may grow or shrink in a defragmentation.
     let counts =
         |name: &str| !name.contains("_db_total_size") && !UNSTEADY.iter().any(|it| name.starts_with(it));
     eventually("all series are there and move", TIMEOUT, || {

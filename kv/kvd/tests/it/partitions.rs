@@ -80,7 +80,7 @@ fn learns(program: &str) {
 fn keeps_its_quorum(program: &str) {
     let dir = tempfile::tempdir().expect("temporary directory");
     let mut members = three(program, dir.path());
-    // etcd counts whom it has been in touch with for five seconds.
+    // etcd counts a peer as active only after it has been connected for five seconds.
     std::thread::sleep(Duration::from_secs(6));
     let ids: Vec<String> = ["a", "b", "c"].iter().map(|name| id(&members[0].client, name)).collect();
     members[2].kill();

@@ -134,7 +134,7 @@ fn field(name: &str, value: Value, base: i64) -> Value {
             relative(index.as_i64().unwrap_or(0), base).into()
         }
         ("expiration" | "startTime" | "uptime", _) => "TIME".into(),
-        // etcd counts more than what it was asked.
+        // etcd's counters include operations other than the test's requests.
         (name, Value::Number(_)) if name.ends_with("Success") || name.ends_with("Fail") => "COUNT".into(),
         ("expireCount", _) => "COUNT".into(),
         (
@@ -148,7 +148,8 @@ fn field(name: &str, value: Value, base: i64) -> Value {
                 Err(_) => value,
             }
         }
-        // Values and indices are compared; the latter differ.
+        // The cause quotes the compared values and indices. Indices differ between servers, so keep only the number of
+        // mismatches.
         ("cause", Value::String(cause)) if cause.contains(" != ") => cause.matches(" != ").count().into(),
         _ => steady(value, base),
     }

@@ -56,7 +56,7 @@ async fn write(client: Client, number: usize, epoch: Instant, records: Arc<Mutex
 async fn history(url: &str, end: i64) -> (Writes, u32) {
     let client = client([url.to_owned()], Duration::from_secs(10));
     let deadline = Instant::now() + TIMEOUT;
-    // It has everything up to the end when it answers a read.
+    // Once the member answers a linearizable read, it has applied everything up to the final revision.
     while let Err(error) = client.get("healthy?").await {
         assert!(Instant::now() < deadline, "{url} does not come back: {error}");
         sleep(Duration::from_millis(50)).await;

@@ -48,7 +48,7 @@ fn a_member_without_its_data_is_refused_until_it_is_replaced() {
     is_refused(&mut members[2]);
     is_refused(&mut members[2]);
 
-    // All of them restart, the one without data first.
+    // Restart all members, beginning with the member that has no data.
     members[..2].iter_mut().for_each(Member::kill);
     members[2].restart();
     std::thread::sleep(Duration::from_millis(500));
@@ -178,7 +178,7 @@ fn all_members_can_be_given_new_urls_before_any_moves() {
         let said =
             text(&members[0].client, &["member", "update", id.expect("listed"), "--peer-urls", &layout.peer]);
         assert!(said.contains("updated"), "{said}");
-        // For the leader to take the new URL.
+        // Give the leader time to switch to the new URL.
         std::thread::sleep(Duration::from_secs(1));
     }
     members.iter().for_each(|member| serves(&member.client));
@@ -223,7 +223,7 @@ fn a_sole_member_without_its_log_starts_only_by_force() {
     let wal_dir = format!("--wal-dir={}/log", dir.path().display());
     let mut member = crate::kvctl::alone(&layout, &[&wal_dir]);
     assert_eq!(text(&member.client, &["put", "k", "v"]), "OK\n");
-    // It stores the state.
+    // `defrag` makes the member write its state to disk.
     text(&member.client, &["defrag"]);
     member.kill();
     assert!(Member::start(KVD, &layout, &[]).error_output().contains("the --wal-dir that it had"));

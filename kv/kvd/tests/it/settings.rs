@@ -95,7 +95,8 @@ fn members_restored_from_different_snapshots_are_found_out() {
         text(&member.client, &["snapshot", "save", &file]);
         file
     });
-    // Of two members each is needed from the first entry on, so neither is repaired by the other's state.
+    // In a cluster of two, every entry needs both members, so neither falls behind and gets repaired by the other's
+    // snapshot.
     let pair = |name: &str, files: [&str; 2]| {
         let layouts = ["a", "b"].map(|member| Layout::new(member, &dir.path().join(name)));
         let cluster = layouts.each_ref().map(|it| format!("{}={}", it.name, it.peer)).join(",");
@@ -159,7 +160,7 @@ fn the_log_has_etcds_ready_lines_and_names_what_has_no_effect() {
 fn proxies_name_flags_without_effect() {
     let endpoints = format!("--endpoints=127.0.0.1:{}", free_port());
     for (proxy, flag) in [("grpc-proxy", "--experimental-leasing-prefix"), ("gateway", "--trusted-ca-file")] {
-        // The address ends it.
+        // The invalid listen address makes the proxy exit.
         let log = shown(Command::new(KVD).args([
             proxy,
             "start",

@@ -120,7 +120,7 @@ fn a_restored_snapshot_goes_where_the_member_directory_goes() {
     let peer = &layout.peer;
     let flags =
         format!("--data-dir new --name a --initial-cluster a={peer} --initial-advertise-peer-urls {peer}");
-    // The first is the layout of kvctl 0.3.0.
+    // The first case reproduces the directory layout of kvctl 0.3.0.
     for (tool, moved) in
         [(&*kvctl, "member/restored"), ("etcdctl", "member"), ("etcdctl", "member"), (&kvctl, "member")]
     {

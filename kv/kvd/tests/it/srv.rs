@@ -74,7 +74,7 @@ fn members_and_clients_find_the_cluster_by_dns() {
             assert_eq!(String::from_utf8_lossy(&output.stdout), "found\neach other\n");
         }
         for proxy in ["gateway", "grpc-proxy"] {
-            // The records name members without TLS, which must be allowed.
+            // The SRV records name members without TLS, which a proxy accepts only with `--insecure-discovery`.
             let mut command = Command::new("timeout");
             let output =
                 command.args(["20", KVD, proxy, "start", "--listen-addr=127.0.0.1:0"]).args(by_dns).output();

@@ -123,7 +123,7 @@ fn a_damaged_or_missing_state_is_refused_with_advice() {
         bytes.windows(8).enumerate().filter(|(_, text)| text == b"precious").map(|(at, _)| at).collect()
     };
     eventually("it is stored", TIMEOUT, || !places(&read()).is_empty());
-    // The first entry is purged a moment after the first store.
+    // The first log entry is purged shortly after the state is first stored.
     text(&member.client, &["get", "k"]);
     std::thread::sleep(std::time::Duration::from_millis(500));
     member.terminate();

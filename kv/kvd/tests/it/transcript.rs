@@ -85,7 +85,7 @@ impl Session<'_> {
         let mut stdin = child.stdin.take().expect("piped");
         let _ = stdin.write_all(input.replace("\\n", "\n").as_bytes());
         if line.contains("watch -i") {
-            // It would end with its input.
+            // Keep stdin open, because `watch -i` exits at the end of its input.
             std::mem::forget(stdin);
         }
         Running { child, stdout, stderr }
@@ -210,7 +210,7 @@ fn etcdctl_of_3_5_sees_no_difference() {
 /// Selects the lines about users and roles. For other commands, kvctl has its own help and usage errors.
 fn is_about_users(line: &str) -> bool {
     let subcommands = ["auth ", "user ", "role ", "get own --user ann:wrong", "get own --user nobody:a"];
-    // A reply's header counts what other lines have done.
+    // JSON output is left out, because its header depends on what the skipped lines have done.
     subcommands.iter().any(|start| line.starts_with(start)) && !line.contains("-w json")
 }
 

@@ -123,7 +123,7 @@ fn value(flag: &Arg, node: &Node, host: &dyn Host) -> Result<String> {
     };
     match check(flag, &text) {
         Ok(()) => Ok(text),
-        // The reason may quote the value.
+        // Omit the reason, because it may quote the value that was read from a variable or file.
         Err(_) if node.is_map() => Err(node.at.error(format!("`{key}` refers to a value that is not valid"))),
         Err(reason) => Err(node.at.error(format!("`{text}` is not a valid `{key}`: {reason}"))),
     }

@@ -62,7 +62,7 @@ impl<'a> Planner<'a> {
         if !stopped.is_empty() {
             return vec![Step::Start(stopped)];
         }
-        // Initial members vote before they are finished, and there may be no quorum without them.
+        // Initial members are voters before their creation has finished, and there may be no quorum without them.
         let can_finish = |found: &ObservedMachine| found.votes || self.has_quorum();
         let unfinished =
             self.pairs.iter().filter(|(_, found)| found.state == State::Unfinished && can_finish(found));
@@ -88,7 +88,8 @@ impl<'a> Planner<'a> {
     }
 
     pub(super) fn plan(mut self) -> Plan {
-        // A voter that does not answer only raises the majority.
+        // Remove broken surplus machines first: an unresponsive voter only raises the number of votes needed for a
+        // quorum.
         let (mut working, broken): (Vec<_>, Vec<_>) =
             self.surplus.iter().copied().partition(|found| is_working(found));
         for found in broken {
@@ -111,7 +112,8 @@ impl<'a> Planner<'a> {
         for found in working {
             self.remove(found);
         }
-        // Of two voters neither can restart, but a single one can.
+        // Reconsider the postponed restarts after the removals: with two voters neither may restart, but a sole voter
+        // may.
         for step in postponed {
             if self.can_restart_voter() {
                 self.plan.steps.push(step);
@@ -137,7 +139,8 @@ impl<'a> Planner<'a> {
                     }
                 }
                 (_, State::Unknown) => self.plan.notes.push(Note::Unknown(found.name.clone())),
-                // A replacement could not move its work away, and several may be down with all copies of some data.
+                // A machine that is down is not replaced. Its work could not be moved away, and the machines that are
+                // down may hold all copies of some data.
                 (_, State::Down) => self.plan.notes.push(Note::Down(found.name.clone())),
                 (Some(step), _) if self.prune => renewed.push(((wanted, found), step)),
                 (step, _) => {
@@ -182,7 +185,7 @@ impl<'a> Planner<'a> {
         if is_replaced {
             self.create(&[wanted]);
         } else {
-            // It returns in its former role. The next plan has its other changes.
+            // The machine rejoins in its former role. Its other changes are left to the next plan.
             if found.votes {
                 self.add_voter();
             }
@@ -229,7 +232,7 @@ impl<'a> Planner<'a> {
             } else {
                 self.plan.steps.extend(restarts);
             }
-            // After the upgrade, since the option may be a new one.
+            // Set options after the upgrade, because the old release may not know them.
             self.plan.steps.extend(differing(Change::Live).map(|keys| Step::Set { name: name(), keys }));
         }
         postponed

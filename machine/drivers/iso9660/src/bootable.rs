@@ -51,7 +51,8 @@ pub fn bootable(
         return Err(io::Error::other("there are too many directories"));
     }
 
-    // Drives fail to read ahead at the very end of a disc, and hypervisors want whole MiB.
+    // Pad the image, because drives fail when they read ahead past the end of a disc, and hypervisors require a whole
+    // number of MiB.
     let mut image = vec![0; ((tree.end + 150) * SECTOR).next_multiple_of(1 << 20)];
     write_descriptors(&mut image, label, &tree);
     for (path, listing) in tree.listings() {
@@ -81,7 +82,7 @@ fn write_descriptors(image: &mut [u8], label: &str, tree: &Tree<'_>) {
     put(&mut primary, 140, &(little as u32).to_le_bytes());
     put(&mut primary, 148, &(big as u32).to_be_bytes());
     put(&mut primary, 156, &tree.root_record());
-    // No publisher or the like, four dates that are not specified, and the version of the structure.
+    // Leave the publisher and similar fields blank. Four unspecified dates and the file structure version follow.
     primary.resize(813, b' ');
     primary.extend(b"0000000000000000\0".repeat(4));
     primary.push(1);

@@ -40,7 +40,7 @@ fn descriptor(label: &str, sectors: usize) -> Vec<u8> {
     bytes.resize(80, 0);
     bytes.extend(both_orders(sectors));
     bytes.resize(120, 0);
-    // One volume of one, in blocks of a sector.
+    // The volume set size (1), the volume sequence number (1) and the block size (2048), each in both byte orders.
     bytes.extend([1, 0, 0, 1, 1, 0, 0, 1, 0, 8, 8, 0]);
     bytes.resize(156, 0);
     bytes.extend(record(&[0], ROOT, SECTOR, DIRECTORY));

@@ -11,7 +11,8 @@ const CAP_ARM_VM_IPA_SIZE: c_ulong = 165;
 
 pub(crate) fn create_machine(device: &Path) -> Result<(), String> {
     let kvm = open(device)?;
-    // The machine type is the width of its addresses. The default of 40 bits is more than some processors have.
+    // The machine type gives the width of the guest's physical addresses. The default of 40 bits is more than some CPUs
+    // support.
     let bits = call(&kvm, CHECK_EXTENSION, CAP_ARM_VM_IPA_SIZE, "KVM_CHECK_EXTENSION")?;
     drop(fd(call(&kvm, CREATE_VM, bits.unsigned_abs().into(), "KVM_CREATE_VM")?));
     Ok(())

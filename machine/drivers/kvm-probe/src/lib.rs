@@ -47,8 +47,8 @@ impl Verdict {
 pub fn probe(device: &Path) -> Verdict {
     let (sender, receiver) = mpsc::channel();
     let path = device.to_owned();
-    // If it overruns, the thread is left behind: nothing else can interrupt a virtual processor
-    // without a signal handler, and the loop is finite.
+    // If the probe misses its deadline, the thread is left running. A virtual CPU cannot be interrupted without a
+    // signal handler, and the guest's loop is finite.
     let spawned = thread::Builder::new().name("kvm-probe".into()).spawn(move || {
         // The receiver may have given up.
         let _ = sender.send(run(&path));

@@ -70,7 +70,8 @@ pub(crate) fn time_loop(device: &Path) -> Result<Duration, String> {
     let size = call(&kvm, GET_VCPU_MMAP_SIZE, 0, "KVM_GET_VCPU_MMAP_SIZE")?;
     let shared = Mapping::of(&processor, usize::try_from(size).unwrap_or(0))?;
     set_registers(&processor)?;
-    // The first entry maps the memory, which is slow under nested virtualization and says nothing about the CPU.
+    // The first run is not timed. It maps the memory, which is slow under nested virtualization and says nothing about
+    // the CPU.
     call(&processor, RUN, 0, "KVM_RUN")?;
     let start = processor_time()?;
     call(&processor, RUN, 0, "KVM_RUN")?;

@@ -26,7 +26,7 @@ pub fn id(name: &str) -> Uuid {
 
 /// Returns the owner tags of the shared resources with this id, without claiming them.
 pub fn owner(machine: &MachineDir, id: Uuid) -> Result<Owner, DriverError> {
-    // A claim names its store, because a leftover machine is moved to a store of its own.
+    // The claim file records the original store, because a leftover machine is moved to a separate store.
     let claimed_in = |dir: &Path| fs::read_to_string(file(dir, id)).ok()?.parse().ok();
     // Another workstation may have created the resources, for a cluster that the two share.
     let by_another_machine = || {
@@ -57,7 +57,7 @@ pub fn all(store: &Path) -> Result<Vec<Uuid>, DriverError> {
     for name in store.names().map_err(|error| failed().source(error))? {
         let dir = store.machine(&name);
         let entries = match fs::read_dir(&dir).and_then(Iterator::collect::<io::Result<Vec<_>>>) {
-            // It has just been removed.
+            // The machine has just been removed.
             Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
             entries => entries.map_err(|error| failed().source(error))?,
         };

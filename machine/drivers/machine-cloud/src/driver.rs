@@ -131,7 +131,8 @@ impl ServerDriver {
             self.is_creator = true;
             account::record(&call, machine, self.provider.as_ref())?;
         } else {
-            // In another account, an interrupted create would begin again and lose its first server.
+            // Check the account. If an interrupted create resumed in another account, it would create a second server
+            // and lose track of the first.
             account::verify(&call, machine, self.provider.as_ref())?;
         }
         credentials::save(machine, &self.secrets)?;
@@ -190,7 +191,7 @@ impl ServerDriver {
     fn workstation_address(&self, machine: &MachineDir) -> Option<IpAddr> {
         self.state(machine, self.timing.call).ok().filter(|state| *state == State::Running)?;
         let connection = self.run(machine, "echo $SSH_CONNECTION")?;
-        // Login scripts may have written before.
+        // Take the last line, because login scripts may print output before it.
         Some(connection.lines().last()?.split(' ').next()?.parse::<IpAddr>().ok()?.to_canonical())
     }
 
@@ -257,7 +258,7 @@ impl Driver for ServerDriver {
         self.launch(session, None)?;
         let login = || {
             let shell = self.login(session)?;
-            // An external driver does not say what it has created.
+            // Detect the architecture on the server, because an external driver does not report it.
             if (self.hostbox.is_some() || self.gets_our_image)
                 && let Some(arch) = host_arch(&shell, self.requested_arch)?
             {
@@ -358,7 +359,8 @@ impl Driver for ServerDriver {
     }
 
     fn state(&self, machine: &MachineDir, limit: Duration) -> Result<State, DriverError> {
-        // The shortest limits are meant for local machines; a provider needs a round trip and a retry.
+        // Raise very short timeouts, which are meant for local machines. A provider needs time for a round trip and a
+        // retry.
         let limit = limit.max(self.timing.request / 6);
         let timing = Timing { request: self.timing.request.min(limit), call: limit, ..self.timing };
         let call = Call { cancel: &Cancel::default(), observer: None, timing };

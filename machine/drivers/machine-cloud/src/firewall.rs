@@ -51,7 +51,7 @@ impl ClusterFirewall<'_> {
 
     pub(crate) fn set_peers(&self, members: &[IpAddr], workstation: Option<IpAddr>) -> ApiResult<()> {
         if members.is_empty() {
-            // One machine leaves, and the others still need the rules.
+            // An empty list means that this machine is leaving. The other members still need the rules.
             return Ok(());
         }
         let earlier = self.admitted()?;

@@ -73,7 +73,7 @@ impl ServerRecord {
     /// Updates the addresses from a running server, which may have been restarted at its provider.
     pub(crate) fn follow(&mut self, server: &Server) {
         let is_reported = server.address.or(server.private_address).is_some();
-        // docker-machine's records stay untouched for as long as they are right.
+        // A record from docker-machine is updated only if the server's address has changed.
         let has_moved = self.address.parse().ok() != server.address;
         if is_reported && (has_moved || !self.is_from_docker_machine()) {
             self.set_addresses(server);

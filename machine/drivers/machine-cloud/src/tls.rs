@@ -26,7 +26,7 @@ pub(crate) fn is_certificate_error(cause: &(dyn std::error::Error + 'static)) ->
     if let Some(inner) = cause.downcast_ref::<std::io::Error>().and_then(std::io::Error::get_ref) {
         return is_certificate_error(inner);
     }
-    // `ServerCheck::Pinned` reports another fingerprint as `General`.
+    // `ServerCheck::Pinned` reports a fingerprint mismatch as `General`.
     matches!(
         cause.downcast_ref::<rustls::Error>(),
         Some(

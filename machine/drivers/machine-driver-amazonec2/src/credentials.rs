@@ -146,7 +146,7 @@ impl Chain<'_> {
         if let Some(file) = section.get("web_identity_token_file") {
             return self.assume_with_web_identity(section, file).map(Some);
         }
-        // These need a browser or a prompt, and the AWS CLI's cache of sessions.
+        // These profiles are left to the AWS CLI, because they need a browser or a prompt, and the CLI's session cache.
         if has("sso_account_id") || has("login_session") || has("mfa_serial") && has("role_arn") {
             return process::from_cli(name, self.call).map(Some);
         }

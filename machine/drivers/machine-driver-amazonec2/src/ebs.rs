@@ -52,7 +52,7 @@ impl<'a> Ebs<'a> {
             "VolumeSize": disk.size().div_ceil(1 << 30),
             "Tags": tags,
             "Timeout": IDLE_MINUTES,
-            // EBS then answers a repeated request with the first snapshot.
+            // With this token, EBS answers a repeated request with the snapshot that the first request created.
             "ClientToken": Uuid::new_v4(),
         })
         .to_string();
@@ -169,11 +169,11 @@ fn error(response: &Response) -> ApiError {
     let reason =
         format!("{code}: {}", body["Message"].as_str().or(body["message"].as_str()).unwrap_or_default());
     match (code, body["Reason"].as_str()) {
-        // A new snapshot can be unknown for two minutes.
+        // EBS may report a new snapshot as not found for two minutes.
         ("ResourceNotFoundException", None | Some("SNAPSHOT_NOT_FOUND"))
         | ("RequestThrottledException" | "ThrottlingException" | "ConcurrentLimitExceededException", _)
         | (_, Some("WRITE_REQUEST_TIMEOUT" | "CONFLICTING_BLOCK_UPDATE")) => response.busy(&reason),
-        // Only its text tells a block that arrived too slowly from an invalid request.
+        // Only the error's text distinguishes a slow block upload from an invalid request.
         ("ValidationException", _) if reason.contains("Failed to read block data") => response.busy(&reason),
         ("AccessDeniedException", _) => response.error(&reason, IAM_HINT),
         _ => response.error(&reason, ""),

@@ -199,7 +199,7 @@ fn shared_group(api: &Api<'_>, name: &str, vpc: &str) -> ApiResult<Group> {
         return by_id(api, name, vpc);
     }
     api.call.retry(|| match find(api, name, vpc)?.map_or_else(|| create(api, name, vpc, None), Ok) {
-        // Another create was faster.
+        // A concurrent `create` won the race.
         Err(ApiError::Exists(message)) => Err(ApiError::Lost(message)),
         result => result,
     })

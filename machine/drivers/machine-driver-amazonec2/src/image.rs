@@ -74,7 +74,7 @@ pub(crate) fn architecture(api: &Api<'_>) -> ApiResult<Arch> {
         Ok(None) => {
             return refuse(format!("{region} has no instance type `{name}`"));
         }
-        // The next request reports wrong credentials.
+        // Ignore the error here. If the credentials are wrong, the next request reports that.
         Err(ApiError::Fatal(error)) if error.kind != ErrorKind::Cancelled => Vec::new(),
         Err(ApiError::NotFound(_)) => Vec::new(),
         Err(error) => return Err(error),

@@ -22,7 +22,7 @@ pub(crate) fn create(api: &Api<'_>, launch: &Launch<'_>) -> ApiResult<()> {
         None => image::find(api)?,
     };
     let mut query = run_instances(settings, &image)
-        // EC2 itself then answers a repeated request with the first instance.
+        // With this token, EC2 answers a repeated request with the instance that the first request created.
         .with("ClientToken", machine.id)
         .with("KeyName", key_pair(api, launch)?)
         .with("UserData", STANDARD.encode(user_data))

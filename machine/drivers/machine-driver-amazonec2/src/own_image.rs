@@ -134,7 +134,8 @@ impl OwnImage {
 
 /// Lists the images that any store has uploaded, followed by their snapshots.
 pub(crate) fn resources(api: &Api<'_>) -> ApiResult<Vec<Resource>> {
-    // A user's backup of a machine may carry the machine's tags, but no id that follows from its name.
+    // An uploaded image is tagged with an id derived from its name. Checking that id excludes a user's backup of a
+    // machine, which may carry the machine's tags.
     let resource = |kind, id: &String, name: &str, tags: &Tags| {
         let owner = tags.owner().filter(|owner| owner.machine == claims::id(name))?;
         Some(owner.resource(kind, id, name))

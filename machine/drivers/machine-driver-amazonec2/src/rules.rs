@@ -85,7 +85,7 @@ pub(crate) fn sign(rules: &mut [Rule], store: &str) {
 /// Returns the rules of a machine's own group that its cluster no longer needs. An empty `wanted` means that the
 /// machine leaves the cluster.
 pub(crate) fn outdated(existing: &[Rule], wanted: &[Rule], keeps_workstation: bool) -> Vec<Rule> {
-    // Earlier releases opened these to the internet.
+    // Earlier releases opened these ports to the internet.
     let public = [KV_PORT, KV_PEER_PORT, FLEET_PORT].map(|port| Rule::public("tcp", port));
     let is_replaced = |rule: &Rule| match rule.description.strip_prefix(WORKSTATION) {
         Some("") => true,

@@ -193,7 +193,8 @@ impl AmazonEc2 {
     pub(crate) fn apply_shared(&mut self, flags: &ArgMatches) -> Result<(), DriverError> {
         let is_typed =
             |name| flags.value_source(&format!("amazonec2-{name}")) == Some(ValueSource::CommandLine);
-        // Each command reads the variables again, in their place in the chain.
+        // Keys from environment variables are not stored. Each command reads the variables again as part of the
+        // credential chain.
         if !is_typed("access-key") && !is_typed("secret-key") {
             self.access_key = None;
             self.secret_key = None;

@@ -83,7 +83,8 @@ impl Client<'_> {
         let tag = tag_of(owner);
         let region = &config.region;
 
-        // The first VPC of a region becomes its default, which cannot be deleted and gets all other droplets.
+        // Make sure that the cluster's VPC is not the region's first. The first VPC becomes the default, which cannot
+        // be deleted and receives all other droplets.
         let default = json!({ "name": format!("default-{region}"), "region": region });
         self.ensure_vpc(&default, &|vpc| vpc.region == *region)?;
         let own = json!({ "name": name, "region": region, "description": tag });
@@ -166,7 +167,7 @@ impl Client<'_> {
                 FIREWALL => self.firewall(owner)?.is_some_and(|firewall| {
                     firewall.droplet_ids.iter().flatten().count() + firewall.tags.iter().flatten().count() > 1
                 }),
-                // The firewall is found by its tag.
+                // Keep the tag while the firewall exists, because the firewall is looked up by that tag.
                 _ => self.firewall(owner)?.is_some(),
             };
             let tag = tag_of(owner);

@@ -128,7 +128,7 @@ impl Client<'_> {
 
     /// Requests an action once, and waits for its end.
     pub(crate) fn act(&self, droplet: impl Display, kind: &str) -> ApiResult<()> {
-        // `/v2/actions` would need another scope of the token.
+        // `/v2/actions` would require an additional token scope.
         let path = format!("{DROPLETS}/{droplet}/actions");
         let Action { id, .. } = self.send("POST", &path, &json!({ "type": kind }))?.field("action")?;
         self.call.wait_for(&format!("the action {kind}"), || {

@@ -139,7 +139,8 @@ impl Firewall for DropletProvider {
         let inbound = Format::edit(firewall.inbound(), add, remove);
         if inbound != firewall.inbound() {
             firewall.inbound_rules = Some(inbound);
-            // All ports are reported as "0", which requests have been refused for. ICMP takes no ports.
+            // The API reports "all ports" as "0", but has been known to reject that value in requests, so send a range.
+            // ICMP rules take no ports.
             for entry in firewall.inbound_rules.iter_mut().chain(&mut firewall.outbound_rules).flatten() {
                 if let Some(ports) = Format::ports(entry) {
                     entry["ports"] = ports.range().into();
@@ -149,7 +150,7 @@ impl Firewall for DropletProvider {
             }
             call.retry(|| client.send("PUT", &format!("{FIREWALLS}/{}", firewall.id), &json!(firewall)))?;
         }
-        // Even without a change: a droplet that joins has just been added to it.
+        // Wait even if no rule changed, because a joining droplet has just been added to the firewall.
         client.wait_until_applied(&firewall)
     }
 }

@@ -80,7 +80,7 @@ impl DigitalOcean {
     pub(crate) fn driver(&self, request: &CreateRequest<'_>) -> Result<DigitalOceanDriver, DriverError> {
         let machine = request.machine;
         let workstation = request.workstation;
-        // `--hostos` replaces a distribution, which needs no import and allows IPv6.
+        // `--hostos` installs over a stock distribution. That route needs no image import and allows IPv6.
         let prefers_distribution = workstation.is_docker_machine() || workstation.wants_hostos();
         let ours = || if prefers_distribution { None } else { workstation.disk_image_url() };
         let image = self.digitalocean_image.clone().or_else(ours).unwrap_or_else(|| UBUNTU.into());

@@ -32,7 +32,7 @@ pub fn fingerprint(public: &str) -> Option<String> {
 impl Client<'_> {
     /// Finds the id of the key `public`. If `public` is not a valid key, searches by `name`.
     pub(crate) fn find_key(&self, name: &str, public: &str) -> ApiResult<Option<u64>> {
-        // A machine's key is named by its tag, which its store's tag may follow.
+        // A key's name is the machine's tag, optionally followed by the store's tag.
         let tagged = format!("{name} rmachine-store-");
         let has_name = |key: &Key| key.name == name || key.name.starts_with(&tagged);
         let key = match fingerprint(public) {
@@ -77,7 +77,7 @@ mod tests {
 
     #[test]
     fn a_fingerprint_is_the_one_of_ssh_keygen() {
-        // `ssh-keygen -l -E md5` prints it for this key.
+        // The expected fingerprint comes from `ssh-keygen -l -E md5`.
         let public = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIL2Nbalqy7T7IQwHSweSwLEfSFmo3PDofRwhPIe/0USE test";
         assert_eq!(fingerprint(public).as_deref(), Some("ee:c9:57:ec:d1:d9:1c:dc:81:5c:3c:5b:91:9f:8b:1a"));
         assert_eq!(fingerprint("ssh-ed25519"), None);

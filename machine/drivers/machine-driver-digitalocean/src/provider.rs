@@ -72,7 +72,7 @@ impl DropletProvider {
         let public_key = fs::read_to_string(machine.dir.join(files::PUBLIC_KEY)).unwrap_or_default();
         let mut droplets = client.droplets_of(&self.config)?;
         if let (true, Some(id)) = (droplets.is_empty(), self.droplet.get()) {
-            // It may have lost its tags.
+            // The droplet may have lost its tags, so look it up by id.
             droplets.extend(optional(client.droplet(id))?);
         }
         let droplets = droplets.into_iter().map(|droplet| (DROPLET, droplet.id));
@@ -134,7 +134,8 @@ impl Provider for DropletProvider {
             Some(network) => Some(client.prepare_cluster(machine, network, &mut config)?),
             None => None,
         };
-        // Keys have no tags, so the name holds them. Without a key DigitalOcean sends a password by mail.
+        // Keys cannot be tagged, so the tags go in the key's name. For a droplet without a key, DigitalOcean would
+        // email a password.
         let key_name = launch.owner.tags().join(" ");
         self.mark_for_cleanup(machine, &key_name)?;
         let find_key = || client.find_key(&key_name, launch.public_key);

@@ -57,7 +57,7 @@ impl Process {
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .stderr(Stdio::piped());
-        // In its own group, so that Ctrl-C does not end it before its state is saved.
+        // The driver gets its own process group, so that Ctrl-C does not kill it before its state is saved.
         let mut child = command.process_group(0).spawn().map_err(|error| {
             DriverError::failed(format!("could not start {}", program.path)).source(error)
         })?;
@@ -128,7 +128,7 @@ impl Process {
 
 impl Drop for Process {
     fn drop(&mut self) {
-        // It may have exited already.
+        // The child may already have exited.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }

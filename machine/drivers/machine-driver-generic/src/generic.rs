@@ -164,7 +164,7 @@ impl Driver for GenericDriver {
     }
 
     fn remove(&mut self, _session: &Session<'_>) -> Result<(), DriverError> {
-        // As docker-machine: the host goes on as it is, it is only forgotten.
+        // As in docker-machine, the host is left unchanged, and only its record is removed.
         Ok(())
     }
 

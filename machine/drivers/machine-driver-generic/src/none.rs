@@ -56,7 +56,8 @@ impl Driver for NoneDriver {
             return Err(DriverError::check("--url option is required when no driver is selected"));
         }
         if self.host_and_port().is_none() {
-            // docker-machine takes any word, and scripts give it some to have an entry in the list.
+            // Only warn, because docker-machine accepts any text as the URL, and scripts pass a placeholder just to get
+            // an entry in the machine list.
             session.observer.notice(Event::Warning(format!(
                 "no client can use `{}`: a URL is like tcp://192.0.2.1:2376",
                 self.url

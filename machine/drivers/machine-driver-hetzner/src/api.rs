@@ -93,7 +93,8 @@ impl<'a> Api<'a> {
         let token = crate::token::find(settings.api_token.as_ref())?;
         let headers =
             [("authorization", format!("Bearer {token}")), ("content-type", "application/json".into())];
-        // One request comes back every second, so backing off is enough.
+        // Hetzner's rate limit refills by one request a second, so backing off is enough, without waiting for the full
+        // reset.
         let http = Http::new("Hetzner", &settings.endpoint, None)?.ignoring_rate_limit_reset();
         Ok(Self { call, http, headers })
     }

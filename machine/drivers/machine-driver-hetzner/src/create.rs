@@ -122,7 +122,7 @@ fn users_key(settings: &Hetzner, api: &Api<'_>, launch: &Launch<'_>) -> ApiResul
             return Ok(key);
         }
         match api.send("POST", "/ssh_keys", &new) {
-            // Another create was faster.
+            // A concurrent `create` won the race.
             Err(ApiError::Exists(message)) => Err(ApiError::Lost(message)),
             response => response?.field("ssh_key"),
         }

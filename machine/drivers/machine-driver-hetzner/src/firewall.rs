@@ -31,7 +31,8 @@ impl RuleFormat for Format {
 
 /// The rules of a new firewall.
 pub(crate) fn first_entries(settings: &Hetzner) -> Vec<Value> {
-    // A server admits what any of its firewalls admits, so these would undo the restrictions in the user's.
+    // A server accepts traffic that any of its firewalls allows, so the default rules would undo the restrictions in
+    // the user's own firewalls.
     if !settings.firewalls.is_empty() {
         return Vec::new();
     }

@@ -129,7 +129,7 @@ impl Cloud for Hetzner {
         &[("hetzner-api-token", "ApiToken"), ("hetzner-user-data", "UserData")];
 
     fn configure(&mut self, request: &CreateRequest<'_>) -> Result<(), DriverError> {
-        // To the plugin, 0 means that there is no id.
+        // As in docker-machine's Hetzner plugin, an id of 0 means that the flag is unset.
         for id in [&mut self.existing_key_id, &mut self.image_id] {
             id.take_if(|id| *id == 0);
         }

@@ -28,7 +28,8 @@ pub(crate) fn choose<'a>(
     named: Option<&str>,
     former: Option<&str>,
 ) -> Result<Choice<'a>, String> {
-    // An interrupted installation counts as empty, so data was written by something else.
+    // If the former disk holds data, it is no longer this machine's. Something else wrote that data, because an
+    // interrupted installation counts as empty.
     let own = former.and_then(|name| by_name(disks, name).ok()).filter(|disk| disk.content != Content::Data);
     let disk = match (named, own) {
         (Some(name), _) => by_name(disks, name)?,

@@ -16,7 +16,8 @@ pub(crate) fn others(machine: &MachineDir) -> Result<BTreeMap<Mac, MachineName>,
     let failed = |error| DriverError::failed("could not list the machines").source(error);
     let store = Store::at(&machine.store).map_err(failed)?;
     let mut owners = BTreeMap::new();
-    // A damaged record must not block every installation. Its computer's disk still needs consent.
+    // Skip a damaged record, so that it does not block every installation. Erasing that computer's disk still requires
+    // the user's consent.
     for record in store.names().map_err(failed)?.iter().filter_map(|name| store.load(name).ok()) {
         if record.driver_name == NAME
             && record.name != machine.name

@@ -74,7 +74,8 @@ impl Plan {
             }
         };
         computer.mac = Some(mac);
-        // At once, since its firmware may be about to give up.
+        // Let the boot server answer the computer at once, because the firmware may be about to give up on network
+        // boot.
         if let Some(server) = &lan.server {
             computer.macs().for_each(|mac| server.pick(mac));
         }

@@ -93,7 +93,8 @@ pub(crate) fn wait_until(
         if answers(computer) || follow(computer, session.place) {
             return Ok(true);
         }
-        // A computer that was still shutting down has missed the earlier packets. `start` has reported a failure.
+        // Repeat the Wake-on-LAN packet, because a computer that was still shutting down missed the earlier packets.
+        // Errors are ignored, because `start` reports them.
         if computer.controller.is_none() {
             let _ = wake(computer);
         }

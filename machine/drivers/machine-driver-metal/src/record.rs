@@ -73,7 +73,7 @@ impl Computer {
 
     pub(crate) fn data(&self) -> Value {
         let mut data = serde_json::to_value(self).expect("a computer is plain JSON");
-        // Scripts read these of every machine.
+        // Scripts expect these fields in every machine's record.
         data["SSHUser"] = USER.into();
         data["SSHPort"] = SSH_PORT.into();
         data
@@ -115,7 +115,7 @@ impl Computer {
     /// Logs in to the installed system, and fails if another machine has taken the computer over.
     pub(crate) fn login_as_owner(&self, machine: &MachineDir) -> Result<Shell, DriverError> {
         let shell = self.login(machine)?;
-        // A reinstallation may not have reached the computer yet.
+        // The former machine id is accepted too, because a reinstallation may not have reached the computer yet.
         let id = shell.run("cat /etc/machine-id")?;
         if !self.former_id.as_ref().is_some_and(|former| id.ends_with(former)) {
             machine_provision::check_owner(&shell, machine)?;

@@ -124,7 +124,8 @@ impl Setup {
                 return Err(DriverError::new(ErrorKind::TimedOut, message).hint(advice));
             }
             if !shown.contains(&progress) {
-                // Each stage gets the whole time, but only once, since the computer may boot in a loop.
+                // Each new stage restarts the timeout. A repeated stage does not, because the computer may be in a boot
+                // loop.
                 deadline = computer.boot_deadline(session);
             }
             if shown.last() != Some(&progress) {
@@ -144,7 +145,8 @@ impl Setup {
     ) -> Result<(), DriverError> {
         let needs_installer = computer.stage != Stage::Former || !self.may_reset();
         match (computer.controller(session)?, former) {
-            // A mistyped address may be that of a server in use.
+            // Do not cut the power without consent: a mistyped controller address may belong to a server that is in
+            // use.
             (Some(controller), _)
                 if computer.stage == Stage::Untouched && !self.options.may_erase && controller.is_on()? =>
             {
@@ -236,7 +238,7 @@ impl Setup {
         })?;
         let choice = self.choose_disk(computer, &hardware, session)?;
 
-        // A new session, since the question may have been open for long.
+        // Reconnect, because the user may have taken a long time to answer the prompt.
         let installer = Installer::connect(found, session)?;
         installer::pin(found, session.place)?;
         computer.mac = Some(found.macs[0]);
@@ -247,7 +249,8 @@ impl Setup {
         computer.config_digest = first_config::digest(config);
         computer.advance(Stage::Writing, session.place)?;
         step(session, &format!("installing on {}", choice.disk.path));
-        // The machine's own disk may look empty while an interrupted command's installation still writes it.
+        // Always wipe the machine's own disk. It may look empty while an installation from an interrupted command is
+        // still writing to it.
         let wipe = choice.is_own || choice.needs_consent();
         let release = self.lan.server.as_ref().map(Server::release_url);
         installer.install(&choice.disk.path, wipe, release.as_deref(), config)
@@ -298,7 +301,8 @@ impl Setup {
                 {
                     session.observer.notice(Event::Warning(error.message));
                 }
-                // The shutdown may cut the connection. Otherwise the next round tries again.
+                // An error may only mean that the shutdown cut the connection. If the reboot really failed, the next
+                // round tries again.
                 is_restarted =
                     Installer::connect(&found, session).and_then(|installer| installer.reboot()).is_ok();
                 Ok(false)

@@ -43,7 +43,7 @@ pub(crate) fn confirm(question: &str, deadline: &Deadline<'_>) -> Result<bool, D
     }
     let _turn = QUESTION.lock().unwrap_or_else(PoisonError::into_inner);
     deadline.pause()?;
-    // What was typed before the question is not its answer.
+    // Discard input that was typed before the prompt, so that it is not taken as the answer.
     tcflush(std::io::stdin(), FlushArg::TCIFLUSH)
         .map_err(|error| DriverError::failed("could not use the terminal").source(error))?;
     show(&format!("{question} (y/n):\n"));

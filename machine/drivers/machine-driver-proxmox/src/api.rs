@@ -104,7 +104,7 @@ impl<'a> Api<'a> {
     /// Uploads a file without retrying, and replaces any file of the same name. Proxmox requires the form fields in the
     /// order in which they are sent here.
     pub(crate) fn upload(&self, name: &str, contents: &[u8]) -> ApiResult<()> {
-        // A file does not contain its own hash, so that is a safe boundary too.
+        // The hash also serves as the multipart boundary, which is safe because a file does not contain its own hash.
         let hash = hex::encode(digest(&SHA256, contents));
         let part = |name: &str| format!("--{hash}\r\nContent-Disposition: form-data; name=\"{name}\"");
         let fields = [("content", "import"), ("checksum-algorithm", "sha256"), ("checksum", &hash)];

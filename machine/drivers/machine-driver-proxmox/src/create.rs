@@ -52,14 +52,15 @@ pub(crate) fn create(api: &Api<'_>, launch: &Launch<'_>) -> ApiResult<()> {
         || Ok(vm_of(api, machine)?.map(drop)),
         || api.run("POST", &path, &fields),
     )?;
-    // Proxmox checks the right to set tags before it adds a new machine to its pool, where a token may have its rights.
+    // Tags are set in a separate request. During creation, Proxmox checks the permission to set tags before it adds the
+    // VM to its pool, and a token may have permissions only on that pool.
     let config_path = format!("{path}/{}/config", vm_id(machine.id));
     let tags = launch.owner.tags().join(";");
     api.call.retry(|| api.send::<IgnoredAny>("PUT", &config_path, &[("tags", tags.clone())]))?;
     add_rng(api, &config_path)?;
     let size = [("disk", "virtio0".into()), ("size", format!("{}G", settings.disk.div_ceil(1000)))];
     api.call.retry(|| api.run("PUT", &format!("{path}/{}/resize", vm_id(machine.id)), &size))?;
-    // It holds the machine's keys, and the virtual machine has its own copy now.
+    // Delete the uploaded config drive, because it holds the machine's keys. The VM now has its own copy.
     delete_upload(api, &config)?;
     Ok(forget(machine, UPLOAD)?)
 }

@@ -68,7 +68,7 @@ fn vms(api: &Api<'_>, machine: Option<Uuid>) -> ApiResult<Vec<Vm>> {
 pub(crate) fn vm_of(api: &Api<'_>, machine: &MachineDir) -> ApiResult<Option<Vm>> {
     let is_it = |vm: &Vm| match vm.owner() {
         Some(owner) => owner.machine == machine.id,
-        // A new one has no tags yet.
+        // A newly created VM has no tags yet.
         None => vm.vmid == create::vm_id(machine.id) && vm.name == Some(machine.name.host_name()),
     };
     Ok(vms(api, None)?.into_iter().find(is_it))
@@ -88,7 +88,7 @@ fn power_off(api: &Api<'_>, id: &str) -> ApiResult<()> {
     if status(api, id)?.ha.is_none_or(|ha| ha.managed == 0) {
         return api.run("POST", &path, &[("overrule-shutdown", "1".into())]);
     }
-    // Under HA that parameter is refused, and the task ends as soon as the request is queued.
+    // For a VM managed by HA, `overrule-shutdown` is rejected, and the task ends as soon as the request is queued.
     api.run("POST", &path, &[])?;
     api.call
         .wait_for("the HA manager to stop the virtual machine", || Ok((!is_running(api, id)?).then_some(())))
@@ -141,7 +141,8 @@ impl Provider for Proxmox {
         let address = match self.address {
             Some(_) => Some(self.nth_address(0)?.0.into()),
             None if is_running && self.is_new => agent::address(&api, &id, machine)?,
-            // The stored address stays, and the machine can be stopped without its agent.
+            // Ignore errors, so that the machine can be stopped even if its guest agent is down. The stored address is
+            // then kept.
             None if is_running => agent::address(&api, &id, machine).unwrap_or_default(),
             None => None,
         };
@@ -160,7 +161,8 @@ impl Provider for Proxmox {
         let id = &server.id;
         match power {
             Power::On => api.run("POST", &format!("/nodes/{id}/status/start"), &[]),
-            // This task lasts until the machine is off, which the caller watches with its own timeout.
+            // Do not wait for this task, which lasts until the machine is off. The caller waits for the shutdown with
+            // its own timeout.
             Power::Shutdown => {
                 api.send::<Task>("POST", &format!("/nodes/{id}/status/shutdown"), &[]).map(drop)
             }
@@ -206,7 +208,7 @@ impl Cloud for Proxmox {
         let vms = vms(&api, machine)?;
         let uploads = api.uploads()?;
         let vms = vms.iter().filter_map(|vm| {
-            // Until it has its tags, its config drive is still there and has them.
+            // Until a VM is tagged, its uploaded config drive still exists, and the drive's name holds the tags.
             let mut owners = uploads.iter().filter_map(|id| Owner::from_tags(id));
             let owner = vm.owner().or_else(|| owners.find(|it| create::vm_id(it.machine) == vm.vmid))?;
             Some(owner.resource(VM, &vm.id(), vm.name.as_deref().unwrap_or_default()))

@@ -42,19 +42,20 @@ pub(crate) fn arguments(
     args.pair("-uuid", machine.id.to_string());
     args.pair("-machine", emulator::machine_type(options.arch));
     if options.arch.is_amd64() {
-        // Linux uses it only to boot, and QEMU 10 then goes on emulating its 250 ticks a second.
+        // Linux uses the HPET only during boot, but QEMU 10 would keep emulating its 250 ticks a second.
         args.pair("-machine", "hpet=off");
     }
     args.pair("-accel", if accel.kvm { "kvm" } else { "tcg,thread=multi" });
     args.pair("-cpu", emulator::cpu(options.arch, accel.kvm));
     args.pair("-m", config.memory.to_string());
     args.pair("-smp", config.cpu.to_string());
-    // A machine with a boot loader may restart before it is ready: that is how it rolls back.
+    // `-no-reboot` is only for direct boot. A machine with a boot loader may need to restart before it is ready, to
+    // roll back an update.
     if options.boot.is_direct() {
         args.add(["-no-reboot"]);
         kernel(&mut args, config, options, machine, image, accel, transport);
     }
-    // A start has checked that it is installed.
+    // Errors are ignored, because the driver has already checked that the firmware is installed.
     if let Ok(Some(firmware)) = options.boot.firmware(options.arch) {
         args.pair("-bios", firmware);
     }
@@ -88,7 +89,8 @@ pub(crate) fn arguments(
     if boot::has_power_key(options) {
         args.pair("-device", "virtio-keyboard-pci");
     }
-    // In the last free slot, so that other devices keep their addresses, and disks of the user their names.
+    // The root drive takes the last free slot, so that other devices keep their addresses and the user's disks keep
+    // their names.
     if options.boot.is_direct() && has_root_drive(image) {
         let file = no_comma(&from_machine(machine, &image.initramfs()).to_string_lossy());
         args.pair(
@@ -159,9 +161,9 @@ fn command_line(release: &str, user: &str, arch: Arch, accel: &Verdict) -> Strin
     need("panic=", "panic=-1");
     if !accel.kvm && arch.is_amd64() {
         need("no_timer_check", "no_timer_check");
-        // Emulated CPUs share one counter, but cannot say so. Linux would read a device instead: a system call and
-        // QEMU's global lock for each look at the clock.
-        // It would also compare the two twice a second.
+        // Emulated CPUs share one TSC, but cannot advertise that. Without this argument, Linux would use a timer
+        // device, and each clock read would cost a system call and QEMU's global lock. Linux would also compare the TSC
+        // with that device twice a second.
         need("tsc=", "tsc=reliable");
     }
     for word in FRUGAL {
@@ -189,7 +191,8 @@ fn control(args: &mut Arguments, accel: &Verdict, transport: Transport) {
     );
     args.pair("-serial", "chardev:serial");
     args.pair("-chardev", format!("file,id=report,path={}", files::REPORT));
-    // An emulator's main loop would poll the descriptors of all 64 queues at each timer: a third of an idle machine's load.
+    // Under emulation, ioeventfd would make QEMU's main loop poll the descriptors of all 64 queues whenever a timer
+    // fires. That polling is a third of an idle machine's load.
     let events = if accel.kvm { "" } else { ",ioeventfd=off" };
     // Linux allocates the queues of every possible port, and only shares over serial ports need many.
     let ports = if transport == Transport::Virtiofs { ",max_ports=4" } else { "" };

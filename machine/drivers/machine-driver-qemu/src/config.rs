@@ -54,7 +54,7 @@ impl FromStr for PortRange {
         let ports =
             text.split_once('-').and_then(|(first, last)| Some((first.parse().ok()?, last.parse().ok()?)));
         match ports {
-            // One for ssh and one for the engine.
+            // At least two ports are needed: one for SSH and one for the engine.
             Some((first, last)) if 0 < first && first < last => Ok(Self { first, last }),
             _ => {
                 Err(format!("`{text}` is not a valid range of at least two ports: write it like 30000-30999"))

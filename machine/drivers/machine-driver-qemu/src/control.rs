@@ -114,7 +114,7 @@ pub(crate) fn power_down(qmp: &mut Qmp, session: &Session<'_>, is_key: bool) -> 
     let failed = |error: QmpError| DriverError::failed("the power button did not work").source(error);
     let start = Instant::now();
     let mut pressed: Option<Instant> = None;
-    // A paused machine would not notice the button.
+    // Resume the machine first, because a paused machine would not notice the power button.
     match qmp.execute("cont", json!({}), qmp_timeout()) {
         Ok(_) | Err(QmpError::Refused { .. }) => {}
         Err(error) => return Err(failed(error)),
@@ -157,7 +157,7 @@ fn is_stopping(machine: &MachineDir) -> bool {
 /// Powers the machine off by asking QEMU to quit. If QEMU does not respond, verifies the process and sends it a signal.
 pub(crate) fn end(machine: &MachineDir) -> Result<(), DriverError> {
     let process = Process::find(&machine.dir, machine.id);
-    // An unresponsive one that we know by its pid is not waited for long.
+    // If QEMU's pid is known, wait only briefly for a response, because the process can be killed instead.
     let limit = if process.is_some() { UNRESPONSIVE_TIMEOUT } else { qmp_timeout() };
     match connect_within(machine, files::CONTROL, limit) {
         Ok(Some(mut qmp)) => {

@@ -62,11 +62,11 @@ pub(crate) fn check(directories: &[Directory], image: &Image) -> Result<(), Driv
 /// Removes stale sockets before a start, and reports directories that are gone.
 pub(crate) fn prepare(directories: &[Directory], session: &Session<'_>) {
     for socket in [DEVICE_SOCKET, CHANNEL_SOCKET, SERVER_SOCKET] {
-        // Missing is what we want.
+        // It is fine if the socket does not exist.
         let _ = fs::remove_file(session.place.dir.join(socket));
     }
     for directory in directories {
-        // Missing is what we want.
+        // It is fine if the socket does not exist.
         let _ = fs::remove_file(session.place.dir.join(socket(directory.number)));
         if !directory.source.exists() && !directory.is_on_demand() {
             session.observer.notice(Event::Warning(format!(
@@ -129,11 +129,12 @@ pub(crate) fn plug_in(qmp: &mut Qmp, machine: &MachineDir, directory: &Directory
     let failed = |error: QmpError| {
         DriverError::failed(format!("could not plug a port into machine `{}`", machine.name)).source(error)
     };
-    // A socket's path may be longer than the kernel takes, and QEMU has left the machine's directory: it goes through ours.
+    // The socket's absolute path may exceed the kernel's limit, and a relative path fails because QEMU has left the
+    // machine's directory. QEMU therefore gets a short path through this process's handle on the directory.
     let dir = SocketDir::open(&machine.dir)
         .map_err(|error| DriverError::failed("could not open the machine's directory").source(error))?;
     let path = dir.shared_path(&socket(directory.number));
-    // A port of that number that was unplugged by hand has left its socket.
+    // An earlier port with this number may have left its socket behind, if it was unplugged by hand.
     let _ = fs::remove_file(machine.dir.join(socket(directory.number)));
     let id = id(directory.number);
     let address = json!({ "type": "unix", "data": { "path": path } });
@@ -142,7 +143,7 @@ pub(crate) fn plug_in(qmp: &mut Qmp, machine: &MachineDir, directory: &Directory
     let name = format!("{PORT_PREFIX}{}", directory.number);
     let device = json!({ "driver": "virtserialport", "chardev": id, "name": name, "id": id });
     if let Err(error) = qmp.execute("device_add", device, LIMIT) {
-        // It was of no use without the port.
+        // The chardev is useless without the port.
         let _ = qmp.execute("chardev-remove", json!({ "id": id }), LIMIT);
         return Err(failed(error));
     }

@@ -60,7 +60,7 @@ pub(crate) fn copy(session: &Session<'_>, to: &Path) -> Result<(), DriverError> 
         }
     };
     if copied.is_err() {
-        // Best effort: the error is the one that counts.
+        // The clean-up is best effort, because the original error is the one to report.
         let _ = fs::remove_file(to);
     }
     copied
@@ -76,10 +76,10 @@ pub(crate) fn replace(session: &Session<'_>, from: &Path, old: &Path) -> Result<
     wait_until_free(machine)?;
     let disk = machine.dir.join(files::DISK);
     let new = machine.dir.join(".disk.new");
-    // Of an earlier try.
+    // Remove any file left by an earlier attempt.
     let _ = fs::remove_file(&new);
     copy_plain(session, from, &new)?;
-    // At no moment is there no disk, and the old one is not lost.
+    // Link first, then rename, so that the machine always has a disk and the old disk is preserved.
     let swapped = fs::hard_link(&disk, old).and_then(|()| fs::rename(&new, &disk));
     swapped.map_err(|error| {
         let _ = fs::remove_file(&new);
@@ -124,7 +124,7 @@ fn copy_running(session: &Session<'_>, qmp: &mut Qmp, to: &Path) -> Result<(), D
     let empty = MemoryDisk::new(size).into_qcow2().map_err(unreadable)?;
     write_unsynced(to, &empty, 0o600).map_err(|error| written(machine, error))?;
     abandon(qmp).map_err(failed)?;
-    // A daemon has no directory of its own, so the name must be whole.
+    // The path must be absolute, because QEMU leaves its working directory when it daemonises.
     let file = json!({ "driver": "file", "filename": to });
     let target = json!({
         "node-name": COPY, "driver": "qcow2", "file": file, "discard": "unmap", "detect-zeroes": "unmap",

@@ -124,14 +124,14 @@ impl QemuDriver {
         session.observer.notice(Event::Step(speed));
         let logs = [files::REPORT, files::SERIAL, files::PORTS_LOG];
         for stale in [files::CONTROL, files::QUERY, files::CONSOLE].into_iter().chain(logs) {
-            // Missing is what we want.
+            // It is fine if the file does not exist.
             let _ = fs::remove_file(machine.dir.join(stale));
         }
         directories::prepare(&self.options.directories, session);
         let run = |transport| {
             let mut arguments =
                 command::arguments(&self.config, &self.options, machine, &image, &verdict, transport);
-            // The machine sees its disk once that has grown.
+            // If the disk has to grow, start the machine paused, so that the guest sees only the new size.
             arguments.extend(growth.map(|_| OsString::from("-S")));
             self.run_qemu(machine, &arguments, transport)
         };
@@ -339,7 +339,7 @@ impl Driver for QemuDriver {
             Outcome::Restart(_) => return Err(kernel_arguments::asked_twice(session)),
             Outcome::Silent => return Err(silence::error(&self.config, self.options.arch, session)),
         }
-        // From here on a reboot is the guest's own business.
+        // From now on, a reboot resets the guest instead of ending QEMU.
         qmp.execute("set-action", json!({ "reboot": "reset" }), qmp_timeout()).map_err(|error| {
             DriverError::failed("could not let the machine reboot by itself").source(error)
         })?;
@@ -448,7 +448,7 @@ impl Driver for QemuDriver {
     }
 
     fn certificate_names(&self) -> Vec<String> {
-        // The last is the address that QEMU's own network gives to its only guest.
+        // `10.0.2.15` is the address that QEMU's user-mode network gives to its only guest.
         ["localhost", "127.0.0.1", "::1", "10.0.2.15"].map(str::to_owned).to_vec()
     }
 

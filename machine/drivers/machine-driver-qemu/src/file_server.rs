@@ -33,7 +33,7 @@ pub(crate) struct FileServer {
 pub(crate) fn start(command: &[OsString], machine: &MachineDir) -> Result<FileServer, DriverError> {
     let spawn = || {
         let (program, arguments) = command.split_first().ok_or(io::ErrorKind::NotFound)?;
-        // Missing is what we want.
+        // It is fine if the socket does not exist.
         let _ = fs::remove_file(machine.dir.join(SERVER_SOCKET));
         let listener = with_short_path(machine, SERVER_SOCKET, UnixListener::bind)?;
         let log =
@@ -72,10 +72,10 @@ impl FileServer {
 
     fn detach_if(mut self, is_needed: bool) {
         if !is_needed {
-            // It may have ended by itself.
+            // The file server may already have exited.
             let _ = self.process.kill();
         }
-        // A caller that lives long must not collect zombies.
+        // Reap the process, so that a long-running caller does not accumulate zombies.
         thread::spawn(move || self.process.wait());
     }
 }
@@ -98,8 +98,9 @@ pub(crate) fn ensure(command: &[OsString], qmp: &mut Qmp, machine: &MachineDir) 
         Some(false) => {}
         connected => return Ok(connected.is_some()),
     }
-    // QEMU hands the queues to a back end whenever the machine resumes. If it found none when the machine paused, it
-    // rewinds them to the first request that has no reply.
+    // Pause the machine while the new file server connects, because QEMU hands the queues to the server when the
+    // machine resumes. If no server was connected at the pause, QEMU rewinds the queues to the first unanswered
+    // request.
     let was_running = execute(qmp, "query-status")?["running"] == true;
     execute(qmp, "stop")?;
     let result = start(command, machine).and_then(|server| {

@@ -175,7 +175,7 @@ impl Hypervisor for Kind {
             ..QemuConfig::new(name.as_str(), id, image)
         };
         for forward in exported.forwards {
-            // On loopback, under the same number if that is free.
+            // Forward from the loopback address, and keep the host port number if that port is free.
             if !config.forwards.iter().any(|own| own.guest_port == forward.guest_port) {
                 config.forwards.push(Forward { host_address: config.ip_address, ..forward });
             }

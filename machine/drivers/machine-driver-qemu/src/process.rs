@@ -33,7 +33,7 @@ impl Process {
         let command_line = command_line(pid)?;
         let id = id.to_string();
         let ours = command_line.split(|byte| *byte == 0).any(|word| word == id.as_bytes());
-        // Both were true of one process only if it did not change in between.
+        // Check the start time again, in case the pid was reused while the command line was being read.
         (ours && start_time(pid) == Some(start)).then_some(Self { pid, start })
     }
 
@@ -72,7 +72,7 @@ impl Process {
     /// Kills the process without waiting for it to exit.
     pub(crate) fn kill(self) {
         if self.is_alive() {
-            // It may end by itself in this moment, which is as good.
+            // The error is ignored, because the process may have just exited by itself.
             let _ = kill(Pid::from_raw(self.pid), Signal::SIGKILL);
         }
     }

@@ -64,7 +64,7 @@ impl Qmp {
         let greeting = match qmp.line(deadline) {
             Ok(Some(greeting)) => greeting,
             Ok(None) => return Err(QmpError::TimedOut { command: "greeting".into(), limit }),
-            // It was going down while we came.
+            // QEMU was exiting as this client connected.
             Err(QmpError::Closed) => return Ok(None),
             Err(error) => return Err(error),
         };
@@ -131,7 +131,7 @@ impl Qmp {
             if self.buffer.len() > 16 << 20 {
                 return Err(QmpError::Protocol);
             }
-            // Zero would mean to wait for ever; a millisecond still takes what is already there.
+            // A zero timeout cannot be used. One millisecond is enough to read data that has already arrived.
             let left = deadline.saturating_duration_since(Instant::now()).max(Duration::from_millis(1));
             self.stream.set_read_timeout(Some(left)).map_err(QmpError::Io)?;
             let mut bytes = [0; 4096];
@@ -187,7 +187,7 @@ fn open(
         match connect(fd.as_raw_fd(), &address) {
             Ok(()) => break,
             Err(Errno::ENOENT | Errno::ECONNREFUSED | Errno::ENOTSOCK) => return Ok(None),
-            // Its queue is full: there are other clients.
+            // Other clients have filled the socket's listen backlog.
             Err(Errno::EAGAIN | Errno::EINTR) if Instant::now() < deadline => {
                 thread::sleep(Duration::from_millis(5));
             }

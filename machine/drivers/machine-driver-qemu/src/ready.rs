@@ -70,7 +70,8 @@ pub(crate) fn wait(
                     format!("machine `{}` went down before it was ready: {reason}", session.place.name),
                 ));
             }
-            // This is only a request; QEMU ends when it goes down.
+            // The report only requests a restart. Act on it once QEMU has exited, which happens when the guest goes
+            // down.
             Phase::Restarting { should_exist, should_not_exist } if ended => {
                 return Ok(Outcome::Restart(KernelArguments {
                     should_exist: should_exist.clone(),
@@ -135,7 +136,7 @@ impl Console {
     }
 
     fn shows_fatal_panic(&self) -> bool {
-        // After the panic of an update on trial, the boot loader returns to the old release.
+        // A panic during an update's trial boot is not fatal, because the boot loader returns to the old release.
         self.panicked.is_some_and(|at| at.elapsed() >= PANIC_OUTPUT_TIME)
             && !String::from_utf8_lossy(&self.text).contains(boot_disk::TRIAL_MESSAGE)
     }
@@ -170,7 +171,7 @@ impl Growth {
             Err(errno) => return Err(DriverError::failed("could not wait for the machine").source(errno)),
         }
         let spoke = fds[1].revents().is_some_and(|events| !events.is_empty());
-        // Only that something grew matters, the tails find out what.
+        // The watch's events serve only as a wake-up. The caller reads the files to find out what was appended.
         self.watch.clear();
         if !spoke {
             return Ok(QemuEvent::Nothing);

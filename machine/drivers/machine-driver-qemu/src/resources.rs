@@ -29,7 +29,7 @@ pub(crate) fn change(
     image: &Image,
 ) -> Result<Resources, DriverError> {
     let (now, next) = of(config, options);
-    // What was requested and not begun may be taken back, but no disk gets smaller than it is.
+    // Validate against the disk's current size: a pending increase may be withdrawn, but the disk itself cannot shrink.
     let new = change.apply(Resources { disk: now.disk, ..next })?;
     let new = Resources { disk: change.disk.unwrap_or(next.disk), ..new };
     let shape = QemuConfig { memory: new.memory, cpu: new.cpus, disk_size: new.disk, ..config.clone() };

@@ -32,7 +32,7 @@ impl RunningQemu {
         let Some(handle) = workstation_os::watch_exit(process.pid()).map_err(failed)? else {
             return Ok(None);
         };
-        // NFS locks only what may be written.
+        // On NFS, an exclusive lock requires a file that is open for writing.
         let claim = match File::options().write(true).open(machine.dir.join(files::REPORT)) {
             Ok(report) => report,
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
@@ -43,7 +43,7 @@ impl RunningQemu {
             Err(std::fs::TryLockError::WouldBlock) => return Ok(None),
             Err(std::fs::TryLockError::Error(error)) => return Err(failed(error)),
         }
-        // The number may have gone to another process before it was opened.
+        // The pid may have been reused by another process before the handle was opened.
         Ok(process.is_alive().then(|| Self { machine: machine.clone(), process: handle, _claim: claim }))
     }
 

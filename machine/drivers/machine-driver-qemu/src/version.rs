@@ -74,7 +74,7 @@ fn query(program: &Path) -> io::Result<String> {
         .stderr(Stdio::null())
         .spawn()?;
     let start = Instant::now();
-    // The answer is two lines, which the pipe holds.
+    // The output is only two lines, so it fits in the pipe and can be read after the child exits.
     while child.try_wait()?.is_none() {
         if start.elapsed() > scaled(LIMIT) {
             child.kill()?;

@@ -204,7 +204,8 @@ fn a_start_waits_for_a_qemu_that_is_exiting() {
     driver.create(&session, IGNITION).expect("made");
     driver.start(&session).expect("started");
     let mut old = Qmp::connect(dir, files::CONTROL, limit).expect("it answers").expect("it runs");
-    // Its sockets go first. On a busy workstation the process can outlive them by much.
+    // Simulate an exiting QEMU, which removes its sockets first. On a busy workstation, the process can outlive them by
+    // a long time.
     for socket in [files::CONTROL, files::QUERY] {
         std::fs::remove_file(dir.join(socket)).expect("removed");
     }
@@ -294,7 +295,7 @@ fn a_disk_is_copied_while_its_machine_runs_and_replaced_while_it_does_not() {
     assert!(same("stopped", "disk.qcow2"));
     driver.replace_disk(&session, &file("running"), &file("old")).expect("replaced");
     assert!(same("running", "disk.qcow2") && same("stopped", "old"));
-    // What was copied from a running machine boots as after a power cut.
+    // A disk that was copied from a running machine boots as it would after a power cut.
     driver.start(&session).expect("started");
     driver.wait_ready(&session).expect("ready");
     driver.remove(&session).expect("removed");

@@ -76,7 +76,8 @@ impl Fetched {
             .block_on(download)
             .map_err(|error| Failure::new(format!("could not download {origin}: {error:#}")))?;
         let mut fetched = Self::decrypt(origin, BufReader::new(file), key)?;
-        // After an interruption, the cluster may be unable to say where its bucket is.
+        // Include the bucket's location in the arguments for a retry, because after an interruption the cluster may be
+        // unable to report it.
         fetched.arguments.extend(bucket.endpoint.map(|endpoint| format!(" --endpoint {endpoint}")));
         fetched.arguments.extend([" --region ", &bucket.region]);
         Ok(fetched)

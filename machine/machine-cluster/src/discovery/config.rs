@@ -82,7 +82,7 @@ pub fn shared_config(
     let directory = directory(context, name);
     let public_key = directory.join(LOGIN_KEY).with_extension("pub");
     if let Some(first) = pending(context, name)? {
-        // A second secret would be a second cluster of this name.
+        // Reuse the pending config, because a second secret would create a second cluster with this name.
         let terms = |it: &Settings| (it.managers, it.addresses.clone(), it.token.clone());
         if first.is_expired() || terms(&first) != terms(&settings) {
             let problem =
@@ -157,7 +157,7 @@ fn invite(
         .hint("name a new cluster, or one whose machines are on the network")
         .code(Failure::CHECK_FAILED));
     }
-    // This follows a rotation of the CA. If no manager answers, the next request says why.
+    // This call picks up any rotation of the CA. If no manager answers, the next request reports why.
     authority::reach_manager(context, name);
     let token: JoinToken = Kv::of(context, name)?.rotate_worker_token(life)?;
     eprintln!(
@@ -186,7 +186,7 @@ fn ignition(settings: &Settings, login_key: Option<&str>) -> Value {
     let mut config = json!({
         "ignition": { "version": SPEC_VERSION },
         "storage": {
-            // The image shares it with the user `core` if it exists at boot.
+            // If this directory exists at boot, the image gives the user `core` access to it.
             "directories": [{ "path": "/var/lib/fleet/tls", "mode": 0o755 }],
             "files": [{ "path": SETTINGS_ON_MACHINE, "mode": 0o600, "overwrite": true, "contents": { "source": source } }],
         },

@@ -76,7 +76,7 @@ fn parse(entries: &[String]) -> Result<Vec<Ipv4Addr>, Failure> {
     for entry in entries {
         let address = address_of(entry)
             .ok_or_else(|| bad(entry, "is not a valid IPv4 address, with or without a port"))?;
-        // Every machine would take such an address for its own.
+        // Such an address identifies no single machine: every machine would treat it as its own.
         let is_shared = address.is_loopback() || address.is_unspecified() || address.is_multicast();
         if is_shared || address.is_broadcast() {
             return Err(bad(entry, "is not an address at which one machine reaches another"));

@@ -33,7 +33,7 @@ pub fn admit(
     let hints = Hints::read(context, url)?;
     if let Some(token) = &hints.token {
         let is_ours = call(token.claim(&claimant(context, name)?))?;
-        // A cluster that formed by itself has the claim of its first machine.
+        // If the cluster formed by itself, the token was claimed by its first machine instead of by this workstation.
         let is_recorded = cluster::find(context, name)?.is_some_and(|record| {
             record.members.values().any(|member| member.complete && hints.addresses.contains(&member.address))
         });

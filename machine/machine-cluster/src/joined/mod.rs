@@ -44,7 +44,8 @@ pub fn refresh_all(context: &Context, limit: Duration) -> Vec<MachineName> {
     let update = |name: &MachineName| {
         let start = Instant::now();
         let synced = roster::sync_within(context, name, limit);
-        // A cluster that is silent is waited for only once.
+        // If the sync got no answer, deduct the time that it took, so that an unresponsive cluster costs only one
+        // timeout.
         let limit = if synced.is_some() { limit } else { limit.saturating_sub(start.elapsed()) };
         let mut changed = BTreeSet::from_iter(synced.unwrap_or_default());
         changed.extend(refresh_cluster(context, name, limit));
@@ -132,7 +133,7 @@ fn refresh(context: &Context, name: &MachineName, limit: Duration) -> Result<Vec
         tracing::debug!(cluster = %name, why = failure.message, "members not listed");
         Vec::new()
     });
-    // The boot server has entered these, whether they run or not.
+    // Include the members that the boot server has recorded, whether or not they are running.
     for (host_name, member) in before.members.iter().filter(|(_, member)| member.mac.is_some()) {
         let Some(id) = member.machine.map(|id| id.simple().to_string()) else { continue };
         if listed.iter().all(|it| it.id != id) {
@@ -277,7 +278,7 @@ fn taken_names(context: &Context, own: &MachineName) -> Result<Vec<Taken>, Failu
         if cluster.name != *own {
             taken.extend(cluster.members.into_keys().map(|name| Taken { name, holder: Holder::Other }));
         }
-        // `env --swarm` takes the name of a machine or of a cluster.
+        // Cluster names count as taken too, because `env --swarm` accepts the name of either a machine or a cluster.
         taken.push(Taken { name: cluster.name, holder: Holder::Other });
     }
     Ok(taken)

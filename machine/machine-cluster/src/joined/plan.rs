@@ -64,13 +64,13 @@ pub(super) fn place(
     }
     let entry = cluster.members.iter().find(|(_, member)| member.machine == Some(id));
     let entry = entry.map(|(name, member)| (name.clone(), member.clone()));
-    // rmachine created it, and its directory is lost: `create` and `rm` deal with that.
+    // Skip a machine that rmachine created but whose directory is lost. `create` and `rm` handle that case.
     if recorded.is_none() && entry.as_ref().is_some_and(|(_, member)| member.mac.is_none()) {
         return None;
     }
     let others = || cluster.members.iter().filter(|(_, member)| member.machine != Some(id));
     let has_managers_address = others().any(|(_, member)| !member.worker && member.address == listed.address);
-    // `docker swarm join` gives a machine a second id.
+    // Match by address too, because `docker swarm join` gives a machine a second id.
     let is_at_address =
         |it: &Taken| matches!(it.holder, Holder::Created { address, .. } if address == Some(listed.address));
     if has_managers_address || (entry.is_none() && taken.iter().any(is_at_address)) {
@@ -92,7 +92,8 @@ pub(super) fn place(
     let mut membership = Membership::new(cluster.name.clone(), listed.id.clone(), listed.address);
     membership.on_switch = !cluster.is_routed();
     let mac = entry.as_ref().and_then(|(_, member)| member.mac.clone());
-    // A node of `docker swarm join` has one port for everything, and a PXE machine boots as a worker again.
+    // Two kinds of manager do not count as serving the store. A node added by `docker swarm join` uses one port for
+    // everything, and a PXE machine becomes a worker again when it reboots.
     let has_usual_ports = id.simple().to_string() == listed.id;
     membership.serves_store = listed.is_manager && cluster.is_routed() && has_usual_ports && mac.is_none();
     let member = Member {

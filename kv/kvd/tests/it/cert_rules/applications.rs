@@ -99,7 +99,7 @@ fn an_application_has_its_prefix_and_its_leases_and_nothing_else() {
     assert!(get(&app, &layout.peer, "/version").is_err());
     assert!(get(&unlimited, &layout.client, "/version").is_err());
 
-    // A watch has no end of its own.
+    // A watch never ends by itself, so the server must end it when the certificate expires.
     let expiring = issue(dir.path(), &ca, "expiring", "/app/", Duration::from_secs(2));
     let watch = json!({"create_request": {"key": key}});
     let began = std::time::Instant::now();

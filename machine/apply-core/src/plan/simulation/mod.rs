@@ -51,16 +51,17 @@ fn history(seed: u64) {
         world.outage();
         world.prune = world.random.random();
         world.crash_rate = *[0.0, 0.2].choose(&mut world.random).unwrap();
-        // Either a crash after each step, or whole plans, whose later steps rely on the planner's count of voters.
+        // Either crash after each step, or run whole plans. The later steps of a whole plan rely on the planner's count
+        // of voters.
         let steps = if world.random.random() { 1 } else { usize::MAX };
         if world.random.random() {
             world.converge(steps);
         } else {
-            // The next edit meets an interrupted run.
+            // Run only once, so that the next edit follows an interrupted run.
             world.run(steps);
         }
     }
-    // With three managers and no broken machine, nothing may be left out.
+    // With three managers and no broken machine, the planner must be able to make every change.
     world
         .machines
         .values_mut()

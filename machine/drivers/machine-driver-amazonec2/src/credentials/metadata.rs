@@ -40,7 +40,8 @@ impl Chain<'_> {
         let http = Http::new("instance metadata", &service, None)?;
         let call = self.quick();
         let lifetime = [("x-aws-ec2-metadata-token-ttl-seconds", "60".to_owned())];
-        // `None`: there is no such service. No header: it has no tokens, or they do not reach this container.
+        // `None` means that there is no metadata service. An empty list means that the service issues no tokens, or
+        // that its token responses do not reach this container.
         let headers = call.retry(|| match send(&http, &call, "PUT", "/latest/api/token", &lifetime) {
             Ok(response) if [403, 404, 405].contains(&response.status) => Ok(Some(Vec::new())),
             Ok(response) => Ok(Some(vec![("x-aws-ec2-metadata-token", successful(response)?.body)])),
@@ -107,7 +108,7 @@ fn send(
     path: &str,
     headers: &[(&'static str, String)],
 ) -> ApiResult<Response> {
-    // A container's path is a secret, and stays out of messages.
+    // The path of a container's credentials endpoint is secret, so messages name only the method.
     http.send(call, &Request { operation: method, method, path, headers, body: &[] })
 }
 

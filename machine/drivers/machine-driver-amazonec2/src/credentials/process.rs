@@ -41,7 +41,7 @@ fn run(
         _ => Ok(None),
     });
     let Ok(Some(status)) = exit else {
-        // It may have ended meanwhile.
+        // The child may already have exited.
         let _ = child.kill();
         child.wait()?;
         return Err("it did not finish in time".into());

@@ -89,7 +89,7 @@ impl DriverKind for JsonRpcKind {
 
     fn configure(&self, request: &CreateRequest<'_>) -> Result<Box<dyn Driver>, DriverError> {
         let mut provider = self.provider(request.flags)?;
-        // An interrupted create continues with its own flags.
+        // An interrupted create resumes with the flags that it was first given.
         provider.flags = credentials::load(request.machine)?.remove(FLAGS).or(provider.flags);
         if provider.settings.system == System::Hostos {
             provider.settings.release = Some(request.workstation.release(None)?);

@@ -158,7 +158,8 @@ impl<'a> Connection<'a> {
 
 impl Drop for Connection<'_> {
     fn drop(&mut self) {
-        // Its port has no authentication, and a wrapper script would not pass a kill on.
+        // Ask the plugin to exit. It must not linger, because its port has no authentication, and killing a wrapper
+        // script would leave the plugin running.
         self.send("Close", &Value::empty());
         let _ = self.stream.shutdown(Shutdown::Both);
     }

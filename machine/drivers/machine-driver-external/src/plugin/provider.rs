@@ -40,7 +40,7 @@ impl Plugin {
         let mut session =
             PluginSession::open(self.program, call, machine, PluginState::new(machine.name.as_str()))?;
         session.connection.try_call("SetConfigFromFlags", &self.flags)?.map_err(|text| invalid(&text))?;
-        // It may download an image.
+        // `PreCreateCheck` may download an image, so it gets the longer timeout.
         session.connection.context.timing.call = call.timing.import();
         session.connection.get("PreCreateCheck")?;
         session.connection.context.timing = call.timing;
@@ -93,14 +93,14 @@ impl Provider for Plugin {
     fn create(&self, call: &Call<'_>, &Launch { machine, .. }: &Launch<'_>) -> ApiResult<()> {
         match PluginState::load(machine)? {
             Some(state) if state.is_created => return Ok(()),
-            // `Create` is not idempotent: what an interrupted one made goes first.
+            // `Create` is not idempotent, so first remove whatever an interrupted call created.
             Some(_) => self.remove(call, machine)?,
             None => {}
         }
         let mut session = self.configured(call, machine)?;
         session.create()?;
         let key = match session.connection.get("GetSSHKeyPath")?.text() {
-            // The keys of ssh-agent.
+            // An empty path means that the keys in ssh-agent are used.
             "" => Vec::new(),
             path => read_private_key(Path::new(path))?,
         };
@@ -141,7 +141,7 @@ impl Provider for Plugin {
 
     fn remove(&self, call: &Call<'_>, machine: &MachineDir) -> ApiResult<()> {
         let is_complete = self.knows_its_server(call, machine)?;
-        // Even without the server's id it removes keys and the like.
+        // Call `Remove` even if the plugin lacks the server's id, because it still removes keys and similar resources.
         let removed = self.change(call, machine, "Remove");
         if !is_complete {
             let causes = removed.err().map(|error| DriverError::from(error).message);

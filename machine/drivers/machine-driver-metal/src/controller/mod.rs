@@ -94,7 +94,7 @@ impl<'a> Controller<'a> {
     }
 
     fn switch(&self, on: bool) -> Result<(), DriverError> {
-        // Controllers refuse a request for the present state.
+        // Controllers reject a request for the power state that the computer is already in.
         if self.is_on()? == on {
             return Ok(());
         }

@@ -50,7 +50,7 @@ impl<'a> Redfish<'a> {
     }
 
     fn send(&self, method: &str, path: &str, etag: Option<&str>, body: &str) -> ApiResult<Response> {
-        // Anything else would change the host to which the password goes.
+        // A path without a leading slash could change the host to which the password is sent.
         if !path.starts_with('/') {
             return Err(
                 DriverError::failed(format!("{} returned the invalid path {path:?}", self.address)).into()

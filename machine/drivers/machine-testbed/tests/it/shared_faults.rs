@@ -89,7 +89,8 @@ fn aborted<S: Service>(kind: &dyn DriverKind, at: usize, next: &str) -> Vec<bool
     }
     if next != "gc" {
         match driver.remove(&fixture.session()) {
-            // The machine's own resources were all deleted, which looks like another account.
+            // All of the machine's own resources were deleted, so the driver suspects that it is using the wrong
+            // account.
             Err(error) => assert!(is_created && error.message.contains("lists nothing"), "{error}"),
             Ok(()) => assert_removed(&mock),
         }
