@@ -64,7 +64,7 @@ pub(crate) fn boot(reporter: &Reporter) -> ExitCode {
         Ok(mode) => {
             reporter.flush(Duration::from_millis(200));
             clock::remember();
-            // Again, for cards that were plugged in since the boot.
+            // Wake-on-LAN is armed again, for network cards that were plugged in since the boot.
             power::arm_wake_on_lan();
             crate::template::at_shutdown();
             state::unmount();
@@ -135,7 +135,7 @@ async fn prepare(reporter: &Reporter) -> Result<(Network, Option<StateDisk>), Fa
     crate::template::at_boot(reporter);
     let late = task::spawn_blocking(|| load_modules("late"));
     early::set_kernel_parameters();
-    // A config that takes no network decides what the network is.
+    // A config that needs no network is applied first, so that the network starts with the config's settings.
     let first = blocking(config::apply_without_network).await?;
     let (settled, need) = match first.map_err(|error| refused(reporter, &state, &error))? {
         Early::Settled(outcome) => {
@@ -253,7 +253,8 @@ fn refused(reporter: &Reporter, state: &State, error: &ConfigError) -> Failure {
         return kernel_arguments::request(reporter, state, arguments, wanted);
     }
     if let ConfigError::Cloud(error) = error {
-        // The user cannot correct the provider's service, and a machine that is off would not notice its return.
+        // The user cannot repair the provider's metadata service. The machine restarts instead of powering off, so that
+        // it notices when the service is back.
         console::say(&format!("rmachine: {}; restarting to try again", error_causes::with_causes(error)));
         thread::sleep(RETRY_PAUSE);
         system::end(RebootMode::RB_AUTOBOOT);
@@ -287,7 +288,8 @@ async fn accompany(
             report_network(reporter, &network);
             logins.greet().await;
         }
-        // Time servers that cannot be reached yet would be queried ever less often.
+        // Time synchronisation starts only after the wait for the network, because it backs off while its servers are
+        // unreachable.
         let servers = network.time_server_source();
         let addresses = async {
             loop {
@@ -305,7 +307,7 @@ async fn accompany(
         let result = wait_for_daemons(reporter, &mut expected, address, &mut events, limit).await;
         report_result(reporter, result, known.get());
         let late = async {
-            // An update on trial is being rolled back by now.
+            // Keep waiting for late daemons, unless an update is on trial: that update is already being rolled back.
             if !expected.is_empty() && !own_disk::is_on_trial() {
                 let result =
                     wait_for_daemons(reporter, &mut expected, address, &mut events, LATE_LIMIT).await;
@@ -331,7 +333,8 @@ async fn accompany(
             reporter.warn(format!("{}: {DAMAGED}", error_causes::with_causes(&error)));
         }
         let root = async {
-            // A machine with a boot disk reads its root from the slot. No program runs once the root's disk fails.
+            // A machine with a boot disk reads its root from the slot, so there is no image in memory to free. The
+            // image is not moved to a disk that had errors, because no program could run if that disk failed.
             if is_sound && own_disk::boot().is_none() {
                 free_root_memory().await;
             }
@@ -360,7 +363,7 @@ fn report_result(reporter: &Reporter, result: Result<(), Failure>, address: Opti
     own_disk::record(&report);
     if let Report::Failed(failure) = &report {
         if own_disk::is_on_trial() {
-            // The machine will get ready, with its old release.
+            // This is only a warning, because the machine will roll back and become ready with its old release.
             return reporter.warn(&failure.message);
         }
         console::say(&format!("rmachine: failed: {}", failure.message));
@@ -394,7 +397,7 @@ fn load_idle_modules() -> Result<usize, modules::LoadModulesError> {
     });
     match thread.map(thread::JoinHandle::join) {
         Ok(Ok(result)) => result,
-        // Then in this one.
+        // The new thread could not start or panicked, so load the modules on the current thread.
         _ => load_modules("idle"),
     }
 }

@@ -76,7 +76,7 @@ pub(crate) fn update(root: &Path, warn: &dyn Fn(String)) -> io::Result<Option<(u
     if new == old {
         return Ok(Some((0, 0)));
     }
-    // Beside the directory, since every file in it is trusted.
+    // The temporary file is outside the certificate directory, because every file in that directory is trusted.
     replace_file::replace_via(
         &directory.with_extension("new"),
         &path,

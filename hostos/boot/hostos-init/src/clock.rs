@@ -61,7 +61,7 @@ pub(crate) async fn set_before_fetch(network: &[String]) {
 
 /// Keeps the clock synchronised. Never returns.
 pub(crate) async fn keep_right(network: impl Fn() -> Vec<String>, woken: &Notify) {
-    // Files may have come with the config: they are read once it is applied, that is now.
+    // The config may have supplied time settings, so they are read only now that it has been applied.
     let config = Config::read();
     let servers = move || config.choose(&network());
     follow_prompted(

@@ -184,7 +184,8 @@ fn apply_source(layers: &Layers) -> Result<Outcome, ConfigError> {
         return apply_layers(&rest);
     }
     apply_layers(layers).or_else(|error| {
-        // Kernel arguments only call for a restart, and a download that fails now is the user's.
+        // These errors are not retried. New kernel arguments only need a restart. The vendor data's downloads were
+        // tested above, so a download that fails now belongs to the user's config.
         if matches!(
             error,
             ConfigError::Apply(

@@ -82,7 +82,7 @@ fn follow(events: &OwnedFd, writes: &Inotify) {
             }
         }
         for write in writes.read_events().unwrap_or_default() {
-            // A write to a disk may change its partitions, whose names begin with its own.
+            // A write to a disk may change its partitions. Their names begin with the disk's name.
             let disk = watched.iter().find(|(_, watch)| **watch == write.wd).map(|(name, _)| name.as_str());
             changed
                 .extend(watched.keys().filter(|name| disk.is_some_and(|it| name.starts_with(it))).cloned());
@@ -125,7 +125,7 @@ impl Links {
                 self.by_device.iter().find(|(_, links)| links.contains(link)).map(|(name, _)| name.as_str());
             point(&Path::new("/dev/disk").join(link), owner)
         });
-        // One name that is too long does not cost the others their links.
+        // Try every link before returning an error, so that one overlong name does not prevent the other links.
         let errors: Vec<_> = results.filter_map(Result::err).collect();
         errors.into_iter().next().map_or(Ok(()), Err)
     }

@@ -69,7 +69,8 @@ pub(crate) fn set_up_cgroups() -> io::Result<()> {
     fs::write(Path::new(INIT_CGROUP).join("cgroup.procs"), "1")?;
     let available = fs::read_to_string(Path::new(CGROUP).join("cgroup.controllers"))?;
     for controller in available.split_whitespace() {
-        // One that cannot be handed down must not keep the others from it.
+        // Enable each controller separately and ignore errors, so that one failure does not affect the other
+        // controllers.
         let _ = fs::write(Path::new(CGROUP).join("cgroup.subtree_control"), format!("+{controller}"));
     }
     Ok(())

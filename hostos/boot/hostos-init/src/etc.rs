@@ -25,8 +25,8 @@ pub(crate) fn apply(reporter: &Reporter) {
 }
 
 fn drop_in(addresses: &[SocketAddr]) -> String {
-    // A port alone stands for all addresses of both families, also without IPv6. The server turns away the clients of
-    // addresses that are not named.
+    // A bare port listens on all IPv4 and IPv6 addresses, and also works on a machine without IPv6. The ssh server
+    // itself rejects connections to addresses that are not configured.
     let is_open = |port| addresses.iter().any(|it| it.ip().is_unspecified() && it.port() == port);
     let listen = |it: &SocketAddr| if is_open(it.port()) { it.port().to_string() } else { it.to_string() };
     let mut lines: Vec<_> = addresses.iter().map(|it| format!("ListenStream={}\n", listen(it))).collect();

@@ -47,7 +47,7 @@ const RECORD: &str = "/var/lib/hostos/last-failure";
 /// Stores the reason for a failure, so that the next boot can report it. On a machine without a state disk, the reason
 /// is lost.
 fn remember(failure: &Failure) {
-    // Without /var there is nowhere to; the console has said it.
+    // This fails if /var is not mounted. The reason has been printed on the console anyway.
     let _ = keep::replace(Path::new(RECORD), &failure.message);
 }
 

@@ -51,7 +51,7 @@ fn plain(text: &str) -> Option<String> {
 fn random() -> io::Result<String> {
     let mut bytes = [0; 16];
     fs::File::open("/dev/urandom")?.read_exact(&mut bytes)?;
-    // As a random UUID, which it may be read as.
+    // Set the version and variant bits of a random UUID, because the ID may be read as a UUID.
     bytes[6] = bytes[6] & 0x0F | 0x40;
     bytes[8] = bytes[8] & 0x3F | 0x80;
     Ok(bytes.iter().map(|byte| format!("{byte:02x}")).collect())

@@ -39,10 +39,10 @@ pub(crate) fn banner() -> String {
 /// function before the ssh server is listening.
 pub(crate) fn answer_searches() -> io::Result<()> {
     if replaces_a_system() {
-        // Its address is known, and faces the internet.
+        // The workstation already knows this machine's address, and the address is exposed to the internet.
         return Ok(());
     }
-    // This creates the key.
+    // Requesting the fingerprint creates the host key if it is missing.
     hostos_sshd::host_key_fingerprint()?;
     let mut announcement = Announcement::default();
     announcement.model = hostos_hardware::model();

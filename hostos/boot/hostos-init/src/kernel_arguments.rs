@@ -72,6 +72,6 @@ pub(crate) fn request(
 
 /// Records that the kernel arguments now match the config, so that a later config may request another restart.
 pub(crate) fn settled() {
-    // Mostly there is none.
+    // The file usually does not exist.
     let _ = fs::remove_file(REQUESTED);
 }

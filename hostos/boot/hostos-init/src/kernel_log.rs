@@ -56,7 +56,7 @@ impl Write for Line<'_> {
         // One write is one record, and its facility is "daemon".
         let mut record = format!("<{}>hostos-init: ", 24 + self.priority).into_bytes();
         record.extend_from_slice(&bytes[..bytes.len().min(900)]);
-        // The kernel drops what exceeds ten records in five seconds on one descriptor.
+        // Reopen the log for each record, because the kernel limits each descriptor to ten records in five seconds.
         let fresh = open();
         fresh.as_ref().unwrap_or(self.file).write_all(&record)?;
         Ok(bytes.len())

@@ -113,7 +113,7 @@ async fn serve(
         }
         let is_requested = tokio::select! {
             _ = terminal.readable() => true,
-            // Started by hand.
+            // The console's login unit was started by hand.
             _ = running.changed() => false,
         };
         if is_requested {

@@ -50,7 +50,7 @@ pub(crate) async fn obey(
     if configuration == old {
         return Ok(network);
     }
-    // The links' old tasks end here; the new ones take over what they left.
+    // This ends the tasks that manage the links. The new tasks take over the links in their current state.
     drop(network);
     start(reporter, &configuration, Need::Wanted).await
 }

@@ -100,7 +100,8 @@ pub(crate) fn is_on_trial() -> bool {
 
 /// Marks the update on trial as failed. The old release boots next, and can read `reason`.
 pub(crate) fn fail_trial(reason: &str) {
-    // Both need a disk that this boot may not have found. The loader's count then has the same effect.
+    // Both steps need a disk that this boot may not have found. In that case, the boot loader's count of attempts ends
+    // the trial.
     if let Err(error) = keep::replace(&Path::new(paths::STATE_DIRECTORY).join(paths::TRIAL_FAILURE), reason) {
         tracing::warn!(%error, reason, "could not record why the update failed");
     }

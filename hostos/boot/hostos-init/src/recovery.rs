@@ -110,7 +110,7 @@ fn shell(terminal: File, term: &str, prompt: &str) -> io::Result<Pid> {
     unsafe {
         command.pre_exec(|| {
             nix::unistd::setsid()?;
-            // SAFETY: a plain ioctl on the standard input; a console that is none only refuses.
+            // SAFETY: a plain ioctl on the standard input, which merely fails if the console is not a terminal.
             let _ = libc::ioctl(0, libc::TIOCSCTTY, 1);
             nix::sys::signal::SigSet::empty().thread_set_mask()?;
             Ok(())

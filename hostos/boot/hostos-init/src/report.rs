@@ -115,7 +115,7 @@ fn write_line(port: &mut Option<File>, mut line: &[u8]) {
     let start = Instant::now();
     while !line.is_empty() {
         let Some(file) = port else {
-            // Machines of clouds and real ones never get the port.
+            // Poll slowly after a while, because the port never appears on cloud or physical machines.
             thread::sleep(Duration::from_millis(if start.elapsed() < PORT_EXPECTED { 10 } else { 5000 }));
             *port = find_port(Path::new(PORTS), PORT_NAME).and_then(|path| open(&path));
             continue;

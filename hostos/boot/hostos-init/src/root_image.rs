@@ -38,7 +38,7 @@ pub(crate) fn move_to_disk() -> io::Result<()> {
     let copy = Path::new(COPY);
     if !same(&device, copy) {
         goes_on()?;
-        // Nothing reads the old one, and there may be no room for two.
+        // The old copy is not in use, and there may be no room for two copies.
         remove_copy();
         let size = File::open(&device)?.seek(SeekFrom::End(0))?;
         if !space::is_room_for(size) {
@@ -76,7 +76,7 @@ fn copying() -> MutexGuard<'static, ()> {
 /// Deletes the on-disk copy of the root image to free its space. Must be called before [`move_to_disk`], which starts
 /// using the copy.
 pub(crate) fn remove_copy() {
-    // Mostly there is none.
+    // The copy usually does not exist.
     let _ = fs::remove_file(COPY);
 }
 
@@ -123,7 +123,8 @@ fn goes_on() -> io::Result<()> {
 /// Reads until the buffer is full or the file ends. Fails once the machine is shutting down.
 fn fill(file: &mut File, buffer: &mut [u8]) -> io::Result<usize> {
     goes_on()?;
-    // Of itself the kernel reads single pages here: stage 1 has the loop device read nothing ahead.
+    // Prefetch the range. Stage 1 disables read-ahead on the loop device, so the kernel would otherwise read one page
+    // at a time.
     if let (Ok(from), Ok(length)) = (file.stream_position()?.try_into(), buffer.len().try_into()) {
         // Only slower without.
         let _ = posix_fadvise(&*file, from, length, PosixFadviseAdvice::POSIX_FADV_WILLNEED);

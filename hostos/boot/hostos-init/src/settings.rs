@@ -21,7 +21,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Applies the settings from earlier boots, before the network starts. [`apply`] later applies the settings of a new
 /// config.
 pub(crate) fn apply_early() {
-    // Whatever is wrong is said once, by the other one.
+    // Errors are ignored here, because this module's `apply` reports them later.
     drop(Parameters::read(Path::new(ROOT)).apply(Path::new(PARAMETERS), |_| {}));
 }
 
@@ -42,7 +42,7 @@ pub(crate) fn apply(reporter: &Reporter) {
         let missing = Parameters::only(missing);
         let reporter = reporter.clone();
         let waiting = thread::Builder::new().name("settings".to_owned()).stack_size(128 * 1024);
-        // Without the thread they are set by hand, with `sysctl --system`.
+        // If the thread cannot start, the user can still set the missing parameters with `sysctl --system`.
         let _ = waiting.spawn(move || apply_when_there(missing, &reporter));
     }
 }

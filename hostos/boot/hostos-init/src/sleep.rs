@@ -26,7 +26,7 @@ pub(crate) struct Sleep {
 impl Sleep {
     /// Resolves once the machine is awake.
     pub(crate) async fn awake(&self) {
-        // The sender is ours.
+        // Waiting cannot fail, because `self` owns the sender.
         let _ = self.is_asleep.subscribe().wait_for(|is_asleep| !is_asleep).await;
     }
 
@@ -45,7 +45,8 @@ impl Sleep {
         let Some(delay) = delay()?.duration() else { return Ok(()) };
         let mut sleeper = Sleeper::new(delay);
         let start = Instant::now();
-        // It is closed at the first use, so that a busy machine does not pay for each packet.
+        // The listener is closed as soon as the machine is used, so that a busy machine has no overhead for each
+        // packet.
         let mut listening: Option<Activity> = None;
         loop {
             let was_used = match (&listening, sleeper.pause()) {

@@ -32,7 +32,7 @@ pub(crate) fn is_room_for(bytes: u64) -> bool {
 /// Returns the free and total bytes of /var.
 fn room() -> Option<(u64, u64)> {
     let now = statvfs("/var").ok()?;
-    // During a shutdown, this is the root filesystem below the unmounted state.
+    // During a shutdown, the state disk is unmounted and /var is a directory of the read-only root filesystem.
     if now.flags().contains(FsFlags::ST_RDONLY) {
         return None;
     }

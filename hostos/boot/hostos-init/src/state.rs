@@ -62,7 +62,7 @@ const VAR: &[(&str, u32)] = &[
     ("home", 0o755),
     ("lib", 0o755),
     ("log", 0o755),
-    // What is made in it belongs to the group that may read it.
+    // With the setgid bit, new files belong to the group that may read the journal.
     ("log/journal", 0o2750),
     ("mnt", 0o755),
     ("opt", 0o755),
@@ -101,7 +101,8 @@ pub(crate) fn unmount() {
     nix::unistd::sync();
     crate::reclaim::disk::finish();
     for path in ["/etc", "/var"] {
-        // First, because it holds in all namespaces: a container that is still dying would unmount during the reboot.
+        // Remount read-only first, because that takes effect in all mount namespaces. Otherwise a container that is
+        // still exiting would keep the filesystem writable, and unmount it during the reboot.
         let flags = MsFlags::MS_REMOUNT | MsFlags::MS_RDONLY;
         let read_only = nix::mount::mount(None::<&str>, path, None::<&str>, flags, None::<&str>);
         if let Err(error) = umount2(path, MntFlags::empty()).or(read_only) {
@@ -125,7 +126,7 @@ fn prepare_var() -> io::Result<()> {
         }
     }
     chown("/var/log/journal", Some(0), Some(JOURNAL))?;
-    // Changing the owner takes the bit away.
+    // Set the mode again, in case changing the owner cleared the setgid bit.
     fs::set_permissions("/var/log/journal", fs::Permissions::from_mode(0o2750))?;
     // The account that the image brings along finds its home made.
     let home = Path::new("/var/home/core");

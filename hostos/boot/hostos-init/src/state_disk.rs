@@ -197,7 +197,7 @@ fn seconds() -> u32 {
 /// Grows the filesystem mounted on `at` to fill `device`, which has `size` bytes.
 fn grow(device: &Path, at: &Path, size: u64) -> io::Result<()> {
     let wanted = size / BLOCK_SIZE;
-    // A group of blocks is the least that is worth the effort, and less may be left over anyway.
+    // Growing by less than two block groups is not worth the effort, and a partial group may be left unused anyway.
     if blocks(device).is_none_or(|now| wanted < now + 2 * 32768) {
         return Ok(());
     }

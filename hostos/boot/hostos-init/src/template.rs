@@ -26,7 +26,8 @@ pub(crate) fn at_shutdown() {
     let Ok(request) = fs::read_to_string(paths::TEMPLATE_REQUEST) else { return };
     match keep::replace(Path::new(UNFINISHED), &request).and_then(|()| fulfil(&request)) {
         Ok(disk) => {
-            // Closing it would make `disk_links` read it while the kernel shuts it down.
+            // Keep the disk open. Closing it would make `disk_links` read the disk while the kernel is shutting the
+            // device down.
             std::mem::forget(disk);
             console::say("rmachine: this disk is a template now");
         }
@@ -78,7 +79,8 @@ fn notice_move(reporter: &Reporter) {
     if before.as_ref() == Some(&now) {
         return;
     }
-    // rmachine gives its own copies their identity.
+    // A machine that rmachine manages needs no warning, because rmachine gives each copy that it creates a new
+    // identity.
     let is_managed = Path::new("/etc/docker/server-key.pem").exists();
     if before.is_some() && !is_managed {
         reporter.warn(

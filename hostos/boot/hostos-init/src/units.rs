@@ -72,7 +72,7 @@ pub(crate) fn apply_presets(fresh: bool) {
     for change in hostos_units::apply_presets(&options()) {
         tracing::info!(change, "preset applied");
     }
-    // The links are safe before the mark says so.
+    // The units' links must be on the disk before the marker file records that the presets were applied.
     nix::unistd::sync();
     if let Err(error) = keep::replace(mark, "") {
         tracing::warn!(%error, "presets will be applied again");
@@ -124,7 +124,7 @@ pub(crate) fn start(
         }
     }
     for unit in crate::config::metadata_units().iter().copied().chain(crate::guest_agent::unit()) {
-        // Masking one is the way to turn it off.
+        // A failure is not a warning, because users turn these units off by masking them.
         if let Err(error) = supervisor.start(unit) {
             tracing::info!(unit, %error, "not started");
         }

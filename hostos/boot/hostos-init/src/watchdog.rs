@@ -68,7 +68,7 @@ pub(crate) fn without_trial_deadline<T>(work: impl FnOnce() -> T) -> T {
         tracing::warn!(%error, "could not suspend the deadline of the update");
     }
     let result = work();
-    // Opening the device starts it.
+    // Opening the device starts the watchdog again.
     if let Err(error) = File::options().write(true).open(FIRST_DEVICE[0]) {
         tracing::warn!(%error, "the update has no deadline");
     }

@@ -75,7 +75,8 @@ fn erase(disk: &mut BootDisk<Device>) -> Result<(), DiskError> {
     {
         console::say(&format!("rmachine: warning: the UEFI boot entry stays: {error}"));
     }
-    // This program is read from a slot as it runs.
+    // Lock this program in memory, because it is paged in from a slot that is about to be erased.
+    //
     // SAFETY: the call takes no pointer.
     if unsafe { libc::mlockall(libc::MCL_CURRENT) } < 0 {
         return Err(io::Error::last_os_error().into());

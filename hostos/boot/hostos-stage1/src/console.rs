@@ -150,7 +150,7 @@ impl Console {
 fn choose(command_line: &str, has_screen: bool) -> Vec<Console> {
     let mut consoles: Vec<Console> = Vec::new();
     for value in command_line.split_whitespace().filter_map(|word| word.strip_prefix("console=")) {
-        // Without options, the speed of the boot loader.
+        // A console without options gets the speed that the boot loader uses.
         let (name, options) = value.split_once(',').unwrap_or((value, "115200"));
         if ["ttyS", "ttyAMA", "hvc"].iter().any(|kind| name.starts_with(kind)) {
             consoles.retain(|console| console.name != name);

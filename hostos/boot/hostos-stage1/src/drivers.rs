@@ -75,7 +75,7 @@ impl Drivers {
         let events = subscribe();
         self.load_missing();
         for line in fs::read_to_string(self.tree.join("modules.devname")).unwrap_or_default().lines() {
-            // It exists if its module is loaded.
+            // Errors are ignored, because the node already exists if its module is loaded.
             let _ = create_node(line);
         }
         let events = events?;
@@ -88,7 +88,7 @@ impl Drivers {
         loop {
             match socket::recv(events.as_raw_fd(), &mut event, MsgFlags::empty()) {
                 Ok(length) if !announces_device(&event[..length]) => {}
-                // Events that were lost may have been of devices.
+                // Also rescan if events were lost, because they may have announced devices.
                 Ok(_) | Err(Errno::ENOBUFS | Errno::EINTR) => self.load_missing(),
                 Err(_) => return,
             }
@@ -114,7 +114,7 @@ fn without_driver() -> Vec<String> {
     let buses = BUSES.iter().chain(BOARD_BUSES);
     let devices = buses.flat_map(|bus| fs::read_dir(format!("/sys/bus/{bus}/devices"))).flatten().flatten();
     let alias = |device: PathBuf| {
-        // Of the devices on an MMC bus only the event has one.
+        // Read `uevent`, because devices on an MMC bus show their alias only in that file.
         let event = fs::read_to_string(device.join("uevent")).ok()?;
         let value = |key: &str| event.lines().find_map(|line| line.strip_prefix(key));
         if value("DRIVER=").is_some() {

@@ -24,7 +24,8 @@ fn main() -> ExitCode {
     let Err(error) = boot();
     console::say(&format!("rmachine: cannot start: {}", error_causes::with_causes(error.as_ref())));
     std::thread::sleep(Duration::from_millis(200));
-    // After a failed trial the loader has another slot to offer, or the system that was to be replaced.
+    // Reboot after a failed trial, because the boot loader can fall back to the other slot or to the system that was to
+    // be replaced.
     let on_trial = watchdog::trial_seconds().is_some();
     if !on_trial {
         console::leave_time_to_read();
@@ -45,7 +46,7 @@ fn boot() -> Result<Infallible, Box<dyn Error>> {
     let tree = Path::new("/modules");
     match Boot::parse(&std::fs::read_to_string("/proc/cmdline")?) {
         Some(boot) => mount_root(&own_disk::attach_root(&boot, tree)?.path, new)?,
-        // This initramfs has drivers instead of the root.
+        // This initramfs contains no root image, but has the drivers to find the root on a drive.
         None if tree.join("load.devices").exists() => mount_root(&own_disk::find_root_drive(tree)?, new)?,
         None => {
             let device = loopdev::attach_read_only(Path::new(ROOT_IMAGE))
@@ -65,7 +66,7 @@ fn boot() -> Result<Infallible, Box<dyn Error>> {
 }
 
 fn mount_root(device: &Path, at: &Path) -> Result<(), String> {
-    // Only slower without.
+    // This is an optimisation, so a failure is harmless.
     let _ = loopdev::read_nothing_ahead(device);
     let flags = MsFlags::MS_RDONLY | MsFlags::MS_NODEV;
     mounts::mount_at(Some(device), at, Some("squashfs"), flags, None).map_err(|error| {

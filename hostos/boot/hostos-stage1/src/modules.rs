@@ -45,7 +45,8 @@ pub fn load_list(tree: &Path, list: &Path) -> Result<usize, LoadModulesError> {
 /// Loads one module file. Returns false if the module was already loaded.
 pub fn load(path: &Path) -> Result<bool, LoadModulesError> {
     let fail = |source| LoadModulesError::Load { path: path.to_owned(), source };
-    // The kernel would notice too, but only after the file was unpacked and read.
+    // Check first whether the module is loaded. The kernel would detect that too, but only after the file was unpacked
+    // and read.
     let name = path.file_stem().unwrap_or_default().to_string_lossy().replace('-', "_");
     if fs::read(format!("/sys/module/{name}/initstate")).is_ok_and(|state| state == b"live\n") {
         return Ok(false);

@@ -42,7 +42,8 @@ pub fn attach_root(boot: &Boot, tree: &Path) -> Result<LoopDevice, OwnDiskError>
             find(boot)
         })
     })?;
-    // On the whole disk: an open partition would keep PID 1 from growing the partition table.
+    // The loop device is backed by a range of the whole disk, because an open partition would keep PID 1 from growing
+    // the partition table.
     disk.root(boot.slot)
         .and_then(|root| {
             let device = loopdev::attach_range(&path, root.start, root.size)?;
@@ -75,7 +76,7 @@ fn read_ahead(disk: &File, root: Extent) {
     /// The size of each request. The kernel truncates larger requests.
     const STEP: u32 = 1 << 20;
     for offset in (root.start..root.start + root.size.min(PROGRAMS)).step_by(STEP as usize) {
-        // Only slower without.
+        // Prefetching is an optimisation, so a failure is harmless.
         let _ = posix_fadvise(disk, offset.cast_signed(), STEP.into(), POSIX_FADV_WILLNEED);
     }
 }

@@ -29,10 +29,12 @@ pub fn arm(tree: &Path, seconds: u16) -> Result<(), Box<dyn Error>> {
     let mut files = list.lines().map(|name| tree.join(name));
     let softdog = files.next_back().ok_or("the release has no watchdog module")?;
     files.try_for_each(|dependency| modules::load(&dependency).map(drop))?;
-    // A panic leaves its reason on the console, and restarts as well.
+    // With `soft_panic`, a timeout causes a kernel panic, which prints the reason on the console and still restarts the
+    // machine.
     let parameters = CString::new(format!("soft_margin={seconds} soft_panic=1"))?;
     finit_module(File::open(softdog)?, &parameters, ModuleInitFlags::empty())?;
-    // Closed without the magic character, it keeps running; the kernel logs "watchdog did not stop!".
+    // Opening the device starts the watchdog. It keeps running because the device is closed without the magic
+    // character; the kernel logs "watchdog did not stop!".
     File::options().write(true).open(Path::new("/dev").join(DEVICE))?;
     Ok(())
 }

@@ -174,7 +174,7 @@ impl Parameter {
 }
 
 pub(crate) fn write(sys: &Path, path: &str, value: &str) -> io::Result<()> {
-    // Never a new file, also where `sys` is not a filesystem of the kernel's.
+    // Never create the file, even if `sys` is an ordinary directory instead of /proc/sys.
     let mut file = fs::OpenOptions::new().write(true).open(sys.join(path))?;
     io::Write::write_all(&mut file, format!("{value}\n").as_bytes())
 }

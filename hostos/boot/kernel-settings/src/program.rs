@@ -218,7 +218,7 @@ impl Run {
         for parameter in &shown {
             self.print(&parameter.path, parameter.value.as_deref().unwrap_or_default());
         }
-        // A line that is none is passed over, as procps does it: a unit that loads the files must not fail for it.
+        // As in procps, malformed lines do not count as failures, so they do not fail a unit that loads the files.
         let mut good = true;
         for error in &failed {
             good &= self.failed(&error.parameter.path, &error.source, "setting");
@@ -277,7 +277,7 @@ impl Run {
         let _ = match (self.call.names, self.call.values || self.call.binary) {
             (true, _) => writeln!(self.out, "{name}"),
             (_, true) => write!(self.out, "{value}{end}"),
-            // Several lines, each with the name.
+            // If the value has several lines, each line is prefixed with the name.
             _ => value
                 .lines()
                 .chain(value.is_empty().then_some(""))

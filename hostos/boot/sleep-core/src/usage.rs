@@ -15,7 +15,7 @@ pub fn is_work(group: &str, processes: impl FnOnce() -> usize) -> bool {
     match group {
         "init.scope" | "docker.service" | "directories.service" => false,
         "hostos-update.service" | "ssh-agent-relay.service" => false,
-        // Any beside the server belongs to a session.
+        // Any process other than the server belongs to a session.
         "sshd.service" | "sudo.service" => processes() > 1,
         // A shell stays on the console after its user has left.
         _ => !group.contains("getty@"),

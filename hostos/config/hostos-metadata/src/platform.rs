@@ -68,7 +68,7 @@ impl Platform {
             Some("aws" | "ec2") => return Some(Self::Ec2),
             Some("hetzner") => return Some(Self::Hetzner),
             Some("openstack") => return Some(Self::OpenStack),
-            // Named, and none of ours: the firmware must not overrule that.
+            // The command line names an unsupported platform. The firmware must not override that choice.
             Some(_) => return None,
             None => {}
         }

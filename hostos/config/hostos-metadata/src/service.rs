@@ -133,7 +133,7 @@ impl Service {
 
     fn openstack(&self) -> Result<Metadata, MetadataError> {
         let all = self.json("/openstack/latest/meta_data.json")?;
-        // Addresses are only in the part of the service that speaks as EC2's.
+        // Only the service's EC2-compatible API has the addresses.
         let address = |name: &str| {
             let body = self.get(&format!("/latest/meta-data/{name}"), None).ok()??;
             String::from_utf8_lossy(&body).trim().parse().ok()

@@ -12,7 +12,7 @@ pub(crate) fn join_delivered(root: &Root) -> io::Result<()> {
     let Some(base) = root.read(BASE)? else { return Ok(()) };
     let arrived =
         root.read(PATH)?.ok_or_else(|| io::Error::other("it is a link to a file that does not exist"))?;
-    // The machine's own file is still there if the user's was appended, or if there is none.
+    // The file still begins with the machine's own settings if the user appended to it or delivered no file.
     let delivered = parse(arrived.strip_prefix(&base[..]).unwrap_or(&arrived)).map_err(io::Error::other)?;
     if arrived != base {
         let mut settings = parse(&base).map_err(io::Error::other)?;

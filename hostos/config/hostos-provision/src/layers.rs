@@ -229,7 +229,8 @@ impl Layers {
     /// Fails if a file cannot be written.
     pub fn prepare_network(&self, root: &Root) -> Result<(), NodeError> {
         for file in self.network.iter().flat_map(|network| &network.config.storage.files) {
-            // They are inline, and files below /etc/systemd are never compressed.
+            // Decoding the data URL is enough: these files are inline, and files below /etc/systemd are never
+            // compressed.
             let bytes =
                 data_url::decode(file.contents.source.as_deref().unwrap_or_default()).unwrap_or_default();
             crate::units::put(root, &file.path, &String::from_utf8_lossy(&bytes))?;

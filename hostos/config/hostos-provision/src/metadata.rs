@@ -44,7 +44,7 @@ pub(crate) fn run(command: Command) -> Result<(), Error> {
         (Command::SshKeys, Some(service)) => {
             write_ssh_keys(&service.metadata()?, Path::new(&std::env::var_os("HOME").ok_or(Error::NoHome)?))
         }
-        // EC2's name comes by DHCP, and changes with the address.
+        // On EC2, the host name comes from DHCP and changes with the address.
         (Command::Hostname, Some(service)) if platform != Some(Platform::Ec2) => {
             let name = write_hostname(&service.metadata()?, Path::new("/"))?;
             name.map_or(Ok(()), nix::unistd::sethostname).map_err(Error::Hostname)
@@ -105,7 +105,7 @@ fn write_ssh_keys(metadata: &Metadata, home: &Path) -> Result<(), Error> {
 /// Writes and returns the provider's host name, if it is valid.
 fn write_hostname(metadata: &Metadata, root: &Path) -> Result<Option<String>, Error> {
     let full = metadata.hostname.as_str();
-    // The kernel's limit.
+    // The kernel limits host names to 64 bytes.
     let name = if full.len() > 64 { full.split('.').next().unwrap_or(full) } else { full };
     if !(1..=64).contains(&name.len()) || !is_plain(name, "-._") {
         eprintln!("warning: {full:?} is not a valid host name");

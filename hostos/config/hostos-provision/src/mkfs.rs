@@ -69,10 +69,10 @@ fn format(call: &Call, format: Format) -> Result<(), String> {
         io::ErrorKind::ResourceBusy => format!("{} is in use; will not format it", device.display()),
         _ => format!("{}: {error}", device.display()),
     };
-    // The kernel refuses this for a device that is mounted or swapped to, or has a partition that is.
+    // An exclusive open fails if the device or one of its partitions is mounted or used as swap.
     let mut claim =
         OpenOptions::new().read(true).custom_flags(nix::libc::O_EXCL).open(&device).map_err(failed)?;
-    // What is there must survive a mistake in the arguments.
+    // Validate the arguments before writing, so that a mistake does not destroy the device's contents.
     let marks = Marks { label: call.label.as_deref(), uuid: call.uuid.as_deref() };
     let size = crate::filesystem::size_of(&mut claim).map_err(failed)?;
     let (least, unit) = if format == Format::Swap { (40 << 10, "40 KiB") } else { (16 << 20, "16 MiB") };

@@ -41,7 +41,7 @@ fn config_needs_network(config: &Config, depth: usize) -> bool {
     let children = config.ignition.config.merge.iter().chain([&config.ignition.config.replace]);
     children.filter_map(|child| child.source.as_deref().map(|url| (url, &child.compression))).any(
         |(url, packed)| {
-            // What is packed is not worth unpacking twice.
+            // A compressed config is assumed to need the network, to avoid decompressing it twice.
             let packed = packed.as_deref().is_some_and(|kind| !kind.is_empty());
             packed || data_url::decode(url).is_ok_and(|bytes| bytes_need_network(&bytes, depth + 1))
         },

@@ -17,7 +17,8 @@ pub fn parse_meta_data(source: &[u8], name: &str) -> Result<Parsed, Rejected> {
         if let Some(node) = root.get("local-hostname").or(root.get("hostname")) {
             match valid_host_name(node) {
                 Ok(name) => set_host_name(&mut out, name, &node.at),
-                // Providers take any text as a name, and that must not cost the machine its keys.
+                // Providers accept any text as a name. An invalid name is only a warning, so that the machine still
+                // gets its ssh keys.
                 Err(error) => out.warnings.push(node.at.warning(error.message)),
             }
         }

@@ -89,7 +89,8 @@ impl Output {
         let packed = (self.get(&compression).is_none() && self.may_compress(resource))
             .then(|| content::gzip_if_worthwhile(bytes))
             .flatten();
-        // Also when it is empty, so that a merge does not inherit the compression of a parent config.
+        // Set `compression` even for uncompressed contents, so that a merge does not inherit the compression of a
+        // parent config.
         if resource.ends_with(".contents") || packed.is_some() {
             self.set_default(&compression, if packed.is_some() { "gzip" } else { "" }, origin);
         }

@@ -197,7 +197,7 @@ impl Reader<'_> {
             };
             let (event, at) = self.next()?;
             let node = Node { at: key.at, value: self.node(event, at, depth + 1)?.value };
-            // Every node's path repeats the keys above it.
+            // Keys are limited in length, because each key is copied into the path of every node below it.
             if name.len() > 128 {
                 return Err(node.at.error("a key has at most 128 bytes"));
             } else if name == "<<" && style == Style::Plain {

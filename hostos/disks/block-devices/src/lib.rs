@@ -24,7 +24,7 @@ pub fn find(name: &str) -> Option<PathBuf> {
         return Path::new(name).exists().then(|| name.into());
     };
     let found = block_devices().into_iter().find(|device| answers_to(device, by, &wanted));
-    // A link that another program created. One for a label or a UUID may be out of date.
+    // Fall back to a link that another program created, except for labels and UUIDs, whose links may be out of date.
     let is_content = matches!(by, "label" | "uuid" | "partlabel" | "partuuid");
     if is_content { found } else { found.or_else(|| fs::canonicalize(name).ok()) }
 }

@@ -70,7 +70,7 @@ fn ids(directory: &Path) -> Vec<String> {
         add("nvme-", &[&model, &read("device/serial")]);
         add("nvme-", &[&model, &read("device/serial"), &namespace]);
     }
-    // ATA's own description, in words of two swapped bytes.
+    // VPD page 0x89 contains the ATA IDENTIFY data, in which the two bytes of each word are swapped.
     if let Some(identity) = page("89").get(60..154) {
         let swapped: Vec<u8> = (0..identity.len()).map(|at| identity[at ^ 1]).collect();
         add("ata-", &[&String::from_utf8_lossy(&swapped[54..]), &String::from_utf8_lossy(&swapped[20..40])]);
@@ -82,7 +82,7 @@ fn ids(directory: &Path) -> Vec<String> {
         && let Some((value, next)) = tail.split_at_checked(usize::from(*length))
     {
         let hex = value.iter().fold(String::new(), |text, byte| format!("{text}{byte:02x}"));
-        // The upper bits are zero in those of the disk, as opposed to its port.
+        // Bits 4 and 5 are zero if the designator identifies the disk itself, as opposed to its port.
         match kind & 0x3f {
             0 => add("scsi-0", &[&vendor, &model, &String::from_utf8_lossy(value)]),
             1 => add("scsi-1", &[&String::from_utf8_lossy(value)]),

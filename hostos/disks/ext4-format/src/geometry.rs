@@ -130,7 +130,8 @@ pub(crate) fn write_bitmaps<D: Device>(
 ) -> io::Result<Vec<u8>> {
     let mut descriptors = Vec::new();
     for group in 0..geometry.groups {
-        // The kernel wants to see the end of the filesystem in the last bitmap.
+        // The last group's block bitmap is written too, because the kernel expects it to mark the end of the
+        // filesystem.
         let real = group == 0 || group == geometry.groups - 1;
         let mut flags = if group == 0 { 0 } else { INODE_UNINIT };
         let mut block_sum = 0;

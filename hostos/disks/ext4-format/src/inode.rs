@@ -30,7 +30,7 @@ pub(crate) fn write_table<D: Device>(
         let at = (u64::from(number) - 1) * INODE_SIZE;
         table[at as usize..][..bytes.len()].copy_from_slice(&bytes);
     }
-    // The kernel checks the sums of its reserved inodes too, empty as they are.
+    // The kernel verifies the checksums of the reserved inodes too, even though they are empty.
     for number in (1..=USED_INODES as u32).filter(|number| ![ROOT, JOURNAL, LOST_FOUND].contains(number)) {
         let at = (u64::from(number) - 1) * INODE_SIZE;
         let mut empty = [0; INODE_SIZE as usize];

@@ -13,7 +13,8 @@ pub(crate) fn write<D: Device>(device: &mut D, geometry: &Geometry, uuid: &[u8; 
     put(0x0C, BLOCK_SIZE as u32);
     put(0x10, geometry.journal_blocks as u32);
     put(0x14, 1);
-    // Blocks of an older journal below this one must not look like its successors.
+    // The first sequence number is derived from the UUID, so that leftover blocks of an older journal do not look like
+    // transactions of the new journal.
     let sequence = u32::from_be_bytes([uuid[0] & 0x3F, uuid[1], uuid[2], uuid[3]]) | 1;
     put(0x18, sequence);
     put(0x40, 1);

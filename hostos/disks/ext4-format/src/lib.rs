@@ -72,7 +72,7 @@ pub fn format<D: Device>(device: &mut D, size: u64, options: &Options) -> Result
     }
     let geometry = Geometry::of(size)?;
     let seed = crc32c::update(!0, &options.uuid);
-    // Of block 0 only what a superblock covers: the first 1024 bytes are reserved.
+    // Clear block 0 from the superblock onwards. The first 1024 bytes are reserved.
     device.write_at(&[0; BLOCK_SIZE as usize - SUPERBLOCK as usize], SUPERBLOCK)?;
     inode::write_table(device, &geometry, options, seed)?;
     directory::write(device, &geometry, seed)?;

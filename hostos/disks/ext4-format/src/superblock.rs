@@ -61,10 +61,10 @@ fn superblock(geometry: &Geometry, options: &Options, group: u64) -> [u8; 1024] 
     sb.bytes(0xEC, &options.uuid);
     sb.u8(0xFC, 1);
     sb.u8(0xFD, 1);
-    // Extended attributes and access lists without being requested.
+    // The default mount options: `user_xattr` and `acl`.
     sb.u32(0x100, 0x000C);
     sb.u32(0x108, options.time);
-    // A second copy of what leads to the journal: its extents and its size.
+    // A backup of the journal inode's extents and size.
     sb.bytes(0x10C, &inode::extent(geometry.journal_block(), geometry.journal_blocks));
     sb.u32(0x10C + 64, (geometry.journal_blocks * BLOCK_SIZE) as u32);
     sb.u16(0x15C, 32);

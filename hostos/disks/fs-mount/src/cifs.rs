@@ -32,7 +32,7 @@ pub(crate) fn mount(
         })?;
         data.extend(credentials(&text));
     } else if options.value(&["user", "username"]).is_none() {
-        // As a guest.
+        // An empty user name logs in as a guest.
         data.push("username=".to_owned());
     }
     data.push(format!("ip={}", server(mount)?));

@@ -169,7 +169,7 @@ fn btrfs_members(device: &Path) -> Vec<PathBuf> {
     let identity = |device: &Path| block_devices::probe(device).ok().filter(|found| found.format == "btrfs");
     let Some(own) = identity(device) else { return Vec::new() };
     let all = fs::read_dir("/sys/class/block").into_iter().flatten().flatten();
-    // The parts of a RAID or multipath device show its content too.
+    // Skip the members of RAID and multipath devices, because they show the same filesystem as the combined device.
     let unclaimed = all
         .filter(|entry| fs::read_dir(entry.path().join("holders")).is_ok_and(|mut it| it.next().is_none()));
     let others = unclaimed.map(|entry| Path::new("/dev").join(entry.file_name()));

@@ -32,12 +32,13 @@ pub(crate) fn mount(
     mount: &Mount,
     mut call: impl FnMut(&str, &[String]) -> nix::Result<()>,
 ) -> Result<(), MountError> {
-    // `bg` and `retry` are about a server that is away, which is an error here.
+    // `bg` and `retry` are dropped: they control waiting for an unreachable server, which is an error here.
     let mut data = mount.options.without(&["addr", "vers", "nfsvers", "bg", "fg", "retry"]);
     data.push(format!("addr={}", server(mount)?));
     let mut first: Option<(Errno, &str)> = None;
     for version in versions(mount) {
-        // Only the version was new to the server if it refused the protocol; else version 3 may have another path.
+        // Another 4.x version is worth trying only if the server rejected the protocol version. Version 3 is tried
+        // after other errors too, because its export paths may differ.
         if version != "3" && first.is_some_and(|(errno, _)| errno != Errno::EPROTONOSUPPORT) {
             continue;
         }

@@ -87,7 +87,7 @@ impl Array {
 
     fn write(&self, members: &[PathBuf]) -> io::Result<()> {
         let open = |path: &PathBuf| {
-            // The kernel refuses this for a device that is mounted or a member of something.
+            // An exclusive open fails if the device is mounted or is part of another device, such as an array.
             let mut file = File::options().write(true).custom_flags(libc::O_EXCL).open(path)?;
             let sectors = (file.seek(SeekFrom::End(0))? / SECTOR).saturating_sub(DATA_OFFSET);
             match sectors - sectors % u64::from(CHUNK) {
@@ -99,7 +99,7 @@ impl Array {
         let (files, sizes): (Vec<File>, Vec<u64>) = opened.collect::<io::Result<_>>()?;
         let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
         for (index, file) in files.iter().enumerate() {
-            // With the first chunk of data, so that no old signature shows in a member or in the array.
+            // The first chunk of data is zeroed too, so that no old signature shows in a member or in the array.
             let mut head = vec![0; ((DATA_OFFSET + u64::from(CHUNK)) * SECTOR) as usize];
             let superblock = self.superblock.encode(&sizes, index, now);
             head[OFFSET..OFFSET + superblock.len()].copy_from_slice(&superblock);
@@ -188,11 +188,12 @@ fn start(path: &Path, members: &[PathBuf]) -> io::Result<bool> {
         let control = sys(Path::new(&name)).join("md");
         write(&control.join("metadata_version"), "1.2")?;
         for member in members {
-            // The array may do without one that is damaged; if not, it does not start.
+            // Errors are ignored, because the array may work without a damaged member. If it cannot, the activation
+            // below fails.
             let _ = write(&control.join("new_dev"), fs::read_to_string(sys(member).join("dev"))?.trim());
         }
         if let Err(error) = write(&control.join("array_state"), "active") {
-            // That frees the members for a repair.
+            // Clearing the array releases its members for a repair.
             let _ = write(&control.join("array_state"), "clear");
             return Err(io::Error::other(format!("{error}; `dmesg` has the reason")));
         }

@@ -44,7 +44,7 @@ pub(crate) fn start(path: &Path, members: &[PathBuf]) -> io::Result<()> {
     let send = |request, targets: &[Vec<u8>]| call(&control, request, &name, targets);
     let device = send(Request::Create, &[])?;
     if let Err(error) = send(Request::LoadTable, &targets).and_then(|_| send(Request::Resume, &[])) {
-        // That frees the members for a repair; the first error is the one to report.
+        // Removing the device releases its members for a repair. Only the original error is reported.
         let _ = send(Request::Remove, &[]);
         return Err(io::Error::other(format!("{error}; `dmesg` has the reason")));
     }
@@ -91,7 +91,7 @@ fn call(control: &File, request: Request, name: &str, targets: &[Vec<u8>]) -> io
     }
     put(&mut message, 48, name.as_bytes());
     let code = libc::_IOWR::<[u8; HEADER]>(0xfd, request as u32);
-    // SAFETY: the kernel reads and writes no more than the size that the message states, which is its own.
+    // SAFETY: the kernel reads and writes no more than the size in the header, which is the length of `message`.
     if unsafe { libc::ioctl(control.as_raw_fd(), code, message.as_mut_ptr()) } < 0 {
         return Err(io::Error::last_os_error());
     }

@@ -45,7 +45,7 @@ impl Superblock {
             return None;
         }
         let name = String::from_utf8_lossy(&bytes[32..64]);
-        // In front is the host that created it.
+        // The name may have a `HOST:` prefix, which identifies the host that created the array.
         let name = name.trim_end_matches('\0').rsplit(':').next()?.to_owned();
         Some(Self {
             uuid: Uuid::from_slice(&bytes[16..32]).ok()?,
@@ -62,7 +62,7 @@ impl Superblock {
             -1 | 1 => (0, 0, 0),
             0 => (FEATURE_RAID0_LAYOUT, 1, CHUNK),
             4 => (0, 0, CHUNK),
-            // Two near copies.
+            // The "near" layout, with two copies.
             10 => (0, 0x102, CHUNK),
             // Left-symmetric.
             _ => (0, 2, CHUNK),

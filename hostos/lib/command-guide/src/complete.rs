@@ -122,7 +122,7 @@ impl<'a> Line<'a> {
             self.command = command;
             self.commands.push(command.get_name());
         } else if !word.starts_with('-') || self.argument().is_some_and(Arg::is_allow_hyphen_values_set) {
-            // The words of another program are its own.
+            // Trailing arguments belong to another program, so they are not parsed as this command's flags.
             self.is_plain = self.argument().is_some_and(Arg::is_trailing_var_arg_set);
             self.given.push(word.to_owned());
         }

@@ -109,7 +109,7 @@ impl Limit {
     /// Closes the socket, after sending the reason in the client's protocol: HTTP/1, HTTP/2 or TLS.
     pub fn refuse(&self, socket: impl AsyncRead + AsyncWrite + Unpin + Send + 'static, full: Full) {
         if let Ok(slot) = Arc::clone(&self.explained).try_acquire_owned() {
-            // It ends by itself within a second.
+            // The task is not awaited, because it ends by itself within a second.
             tokio::spawn(async move {
                 refusal::send(socket, full).await;
                 drop(slot);

@@ -107,7 +107,7 @@ fn nanoseconds(number: &str, unit: &str) -> Result<u128, ParseError> {
     if whole.is_empty() && fraction.is_empty() || fraction.contains('.') {
         return Err(ParseError::Syntax);
     }
-    // Digits only: what does not fit is too long.
+    // `whole` contains only digits, so parsing can fail only by overflow.
     let whole: u64 = if whole.is_empty() { 0 } else { whole.parse().map_err(|_| ParseError::TooLong)? };
     let mut part = unit;
     let fraction = fraction.bytes().map(|digit| {

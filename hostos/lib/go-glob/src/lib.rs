@@ -22,7 +22,8 @@ fn compare(pattern: &str, name: &str, reserved: &str) -> Option<bool> {
     let name: Vec<char> = name.chars().collect();
     let mut at = 0;
     let mut taken = 0;
-    // Behind the last `*`, and where the name then went on. Only that one needs to take more.
+    // The backtracking point: the position in the pattern after the last `*`, and the position in the name where that
+    // `*` stopped matching. After a mismatch, only the last `*` needs to consume more characters.
     let mut star: Option<(usize, usize)> = None;
     loop {
         let c = name.get(taken).copied();

@@ -160,7 +160,7 @@ fn pipeline_at(words: &[Word], at: &mut usize, mut depth: usize) -> Result<Expr,
     let mut value = command(words, at, None, depth)?;
     while words.get(*at) == Some(&Word::Pipe) {
         *at += 1;
-        // Each command of a pipeline holds the one before it.
+        // Each command's expression contains the previous command, so a pipeline counts as nesting.
         depth += 1;
         value = command(words, at, Some(value), depth)?;
     }

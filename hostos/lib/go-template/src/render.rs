@@ -194,7 +194,8 @@ impl Run<'_> {
             },
             Expr::Call(name, arguments) => {
                 let values = self.values(arguments, dot)?;
-                // These produce far more than they are given: they pay before they allocate.
+                // `join` and `split` can produce far more than their input, so they are charged to the budget before
+                // they allocate.
                 self.spend(match (name.as_str(), values.as_slice()) {
                     ("join", [Value::Array(items), separator]) => items.len().saturating_mul(size(separator)),
                     ("split", [Value::String(text), separator]) => {

@@ -174,7 +174,7 @@ impl Draft<'_> {
                 *name =
                     self.value(|it| ((1..200).contains(&it.len()) && !it.contains('/')).then(|| it.into()))?;
             }
-            // `iptables-save` prints the default.
+            // Only the default mask is accepted. It is needed because `iptables-save` prints it.
             ("--mask", Step::Recent { .. }) => {
                 self.value(|text| {
                     values::octets(text, ipv6).filter(|mask| mask.iter().all(|it| *it == 255))

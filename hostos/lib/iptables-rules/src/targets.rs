@@ -59,7 +59,8 @@ impl Draft<'_> {
         let name = self.word()?;
         let context = self.context;
         let is_chain = context.table.chains.iter().any(|chain| chain.name == name && chain.hook.is_none());
-        // The tables and the built-in chains that take it; empty for all.
+        // `tables` and `chains` list the tables and built-in chains in which the target is valid. An empty list allows
+        // all.
         let (step, tables, chains) = match name {
             _ if is_chain && is_goto => (Some(Step::Goto(name.into())), "", ""),
             _ if is_chain => (Some(Step::Jump(name.into())), "", ""),

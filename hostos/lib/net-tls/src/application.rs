@@ -63,7 +63,7 @@ pub(crate) fn verify(
         let lists = revoked.iter().map(|der| BorrowedCertRevocationList::from_der(der).map(Into::into));
         let lists: Vec<CertRevocationList<'_>> = lists.collect::<Result<_, _>>()?;
         let lists = Vec::from_iter(&lists);
-        // It fails only if there is no list.
+        // Creating the builder fails only if there is no revocation list.
         let revocation = RevocationOptionsBuilder::new(&lists).ok();
         let revocation = revocation.map(|it| it.with_status_policy(UnknownStatusPolicy::Allow).build());
         let algorithms = ring::default_provider().signature_verification_algorithms.all;
@@ -71,7 +71,7 @@ pub(crate) fn verify(
             .verify_for_usage(algorithms, &anchors, &[], now, KeyUsage::required(USAGE_DER), revocation, None)
             .map(drop)
     };
-    // The kind decides which alert the client gets.
+    // The error variant determines which TLS alert the client gets.
     check().map_err(|error| match error {
         webpki::Error::CertExpired { .. } => CertificateError::Expired,
         webpki::Error::CertNotValidYet { .. } => CertificateError::NotValidYet,

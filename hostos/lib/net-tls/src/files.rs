@@ -122,7 +122,7 @@ pub fn identity(cert: &Path, key: &Path) -> Result<Arc<SingleCertAndKey>, Config
         .map_err(|_| ConfigError::Pem { path: key.into(), what: "private key" })?;
     let signing = ring::default_provider().key_provider.load_private_key(private);
     let signing = signing.map_err(|_| ConfigError::Key { path: key.into(), kind: kind(&chain[0]) })?;
-    // rustls compares the keys of version 3 only.
+    // Check here that the key matches the certificate, because rustls can do so only for X.509 version 3.
     let differs = x509_parser::parse_x509_certificate(&chain[0]).is_ok_and(|(_, parsed)| {
         signing.public_key().is_some_and(|public| public[..] != *parsed.public_key().raw)
     });
@@ -137,7 +137,7 @@ fn kind(certificate: &CertificateDer<'_>) -> String {
     let parsed = x509_parser::parse_x509_certificate(certificate);
     match parsed.as_ref().map(|(_, parsed)| parsed.public_key().parsed()) {
         Ok(Ok(PublicKey::RSA(key))) => format!("an RSA key of {} bits", key.key_size()),
-        // The size is counted in whole bytes.
+        // `key_size` rounds up to whole bytes, so 521 bits are reported as 528.
         Ok(Ok(PublicKey::EC(point))) if point.key_size() == 528 => "an ECDSA key on P-521".to_owned(),
         Ok(Ok(PublicKey::EC(point))) => format!("an ECDSA key of {} bits", point.key_size()),
         Ok(Ok(PublicKey::DSA(_))) => "a DSA key".to_owned(),

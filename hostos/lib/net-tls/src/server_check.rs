@@ -76,7 +76,7 @@ impl ServerCertVerifier for Verifier {
             }
             ServerCheck::RootsOrOwnCa(trusted) => {
                 match issued_by(&trusted.roots) {
-                    // Its dates were checked before this error.
+                    // The certificate's validity period has already been checked when this error is returned.
                     Err(error)
                         if format!("{error:?}").contains("CaUsedAsEndEntity")
                             && trusted.listed.iter().any(|it| it == certificate) => {}

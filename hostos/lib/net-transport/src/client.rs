@@ -25,7 +25,8 @@ use crate::body::{Body, full};
 pub async fn exchange(stream: Stream, request: Request<Bytes>) -> hyper::Result<Response<Incoming>> {
     let mut connection = Connection::open(stream).await?;
     match connection.send(request.map(full)).await {
-        // The connection failed first, and knows why: the server may have refused our certificate.
+        // The request was cancelled because the connection failed. The connection's error has the cause, such as a
+        // rejected client certificate.
         Err(error) if error.is_canceled() => {
             Err(connection.task.await.ok().and_then(Result::err).unwrap_or(error))
         }

@@ -45,7 +45,7 @@ pub fn replace_via(
     });
     drop(file);
     if let Err(error) = filled.and_then(|()| fs::rename(temporary, path)) {
-        // A full disk needs the space. The first error is the one to report.
+        // Remove the temporary file, since the disk may be full. Only the original error is reported.
         let _ = fs::remove_file(temporary);
         return Err(error);
     }

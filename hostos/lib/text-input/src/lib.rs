@@ -85,7 +85,8 @@ impl<'a> Encoding<'a> {
             [0, 0, 0xfe, 0xff, ..] => return Err(DecodeError::Unsupported { encoding: "UTF-32BE" }),
             [0xff, 0xfe, units @ ..] => Self::Utf16Le(units),
             [0xfe, 0xff, units @ ..] => Self::Utf16Be(units),
-            // A configuration file begins with an ASCII character, so UTF-16 without a mark shows at once.
+            // A configuration file begins with an ASCII character, so its first two bytes reveal UTF-16 even without a
+            // byte order mark.
             [1..=0x7f, 0, ..] => Self::Utf16Le(bytes),
             [0, 1..=0x7f, ..] => Self::Utf16Be(bytes),
             _ => Self::Utf8(bytes),

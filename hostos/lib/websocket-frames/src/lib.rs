@@ -81,7 +81,7 @@ impl Reader {
             let mut bytes = vec![0; self.left.min(PIECE) as usize];
             self.io.read_exact(&mut bytes).await?;
             self.left -= bytes.len() as u64;
-            // Pieces are multiples of the mask's length.
+            // `PIECE` is a multiple of the mask's length, so each piece starts at the mask's first byte.
             for (byte, mask) in bytes.iter_mut().zip(self.mask.iter().cycle()) {
                 *byte ^= mask;
             }

@@ -28,7 +28,7 @@ impl CommandLine {
         let line = line.replace('"', "");
         let arguments = line.split_whitespace().filter_map(|word| word.split_once('='));
         let boot_card = arguments.clone().find(|(key, _)| *key == "BOOTIF");
-        // PXELINUX puts the type of hardware in front.
+        // PXELINUX prefixes the MAC address with the hardware type, such as `01-`.
         let boot_card = boot_card.and_then(|(_, value)| mac(value).or_else(|| mac(value.get(3..)?)));
         let boot_card = boot_card.map_or_else(|| Match::by_name("eth0"), Match::by_mac);
         let mut all = Self::default();

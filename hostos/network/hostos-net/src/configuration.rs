@@ -72,7 +72,7 @@ impl Configuration {
                     Err(error) => warnings.push(format!("{}: {error}", path.display())),
                 }
             }
-            // An empty file, or a link to /dev/null, takes away the one of a lesser directory.
+            // An empty file, or a link to /dev/null, masks the file of the same name in a directory of lower priority.
             if texts.iter().all(|text| text.trim().is_empty()) {
                 continue;
             }

@@ -12,7 +12,7 @@ use tokio::net::UdpSocket;
 
 use crate::filter::{self, ACCEPT, DROP, compare, load, statement};
 
-// Offsets in a message. Those about addresses have the first three in the same places.
+// Offsets in a link message. `TYPE`, `FAMILY` and `INDEX` are also valid for address messages.
 const TYPE: usize = 4;
 const FAMILY: usize = 16;
 const INDEX: usize = 20;
@@ -72,10 +72,11 @@ impl Events {
 
     pub(crate) async fn next(&self) -> Event {
         loop {
-            // Each notification is a datagram of its own, whose rest is discarded.
+            // Each notification is a separate datagram. Only its header is read, and the kernel discards the rest.
             let mut head = [0; ATTRIBUTES];
             if self.socket.recv(&mut head).await.is_err() {
-                // The kernel drops further events without a word until the queue is empty.
+                // Drain the queue: after an overflow, the kernel silently drops further events until the queue is
+                // empty.
                 while self.socket.try_recv(&mut head).is_ok() {}
                 return Event::Lost;
             }
@@ -89,7 +90,8 @@ impl Events {
 fn parse(head: &[u8; ATTRIBUTES]) -> Option<Event> {
     let index = u32::from_ne_bytes(*head[INDEX..].first_chunk()?);
     let flags = i32::from_ne_bytes(*head[FLAGS..].first_chunk()?);
-    // A bridge reports its ports with the same types, under its own family.
+    // Link events must have `AF_UNSPEC`, because a bridge reports its ports with the same message types and
+    // `AF_BRIDGE`.
     match (u16::from_ne_bytes(*head[TYPE..].first_chunk()?), i32::from(head[FAMILY])) {
         (libc::RTM_NEWLINK, libc::AF_UNSPEC) => Some(Event::Link { index, is_up: flags & libc::IFF_UP != 0 }),
         (libc::RTM_DELLINK, libc::AF_UNSPEC) => Some(Event::Removed { index }),
@@ -103,7 +105,8 @@ fn cards_filter(names: &[&str]) -> Vec<sock_filter> {
         return vec![ACCEPT];
     }
     let mut program = vec![load(BPF_B, FAMILY as u32), compare(0, 1, 0), DROP];
-    // Hardware has no kind. A search yields the offset of the attribute, or zero.
+    // Accept links without `IFLA_INFO_KIND`, which are hardware. Each attribute search yields the attribute's offset,
+    // or zero if it is absent.
     program.push(statement(BPF_LD | BPF_IMM, ATTRIBUTES as u32));
     for (attribute, search) in
         [(libc::IFLA_LINKINFO, libc::SKF_AD_NLATTR), (libc::IFLA_INFO_KIND, libc::SKF_AD_NLATTR_NEST)]

@@ -129,7 +129,7 @@ impl LeaseStore {
 
     /// Deletes the lease of the link `name`, after its server has revoked it.
     pub fn forget(&self, name: &str) {
-        // A lease that stays is requested once more, and refused.
+        // A failure is harmless: the client would request the stale lease again, and the server would refuse it.
         let _ = fs::remove_file(self.path(name));
     }
 

@@ -245,7 +245,7 @@ impl Links {
             }
             let what = format!("take an old address from {}", link.name);
             match self.handle.address().del(message).execute().await {
-                // Secondary addresses go with the first one of their network.
+                // Deleting a subnet's primary address has already deleted its secondary addresses.
                 Err(rtnetlink::Error::NetlinkError(error))
                     if error.raw_code() == -(nix::errno::Errno::EADDRNOTAVAIL as i32) => {}
                 other => other.map_err(|source| NetworkError::Request { what, source })?,

@@ -230,7 +230,7 @@ impl Listener {
                         ));
                     }
                 }
-                // A link that goes down says so once.
+                // The socket reports this error once when the link goes down.
                 Err(error) if error.raw_os_error() == Some(libc::ENETDOWN) => {}
                 Err(error) => return Err(error),
             }

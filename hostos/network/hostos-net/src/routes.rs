@@ -65,7 +65,7 @@ impl Links {
     /// Removes the IPv4 routes that [`Links::add_route`] added on `link`.
     pub async fn remove_routes(&self, link: &Link) -> Result<(), NetworkError> {
         let mut request = RouteMessageBuilder::<Ipv4Addr>::new().build();
-        // The builder's defaults are for new routes; a question must leave them open.
+        // Clear the header's fields for the query, because the builder's defaults are meant for new routes.
         request.header =
             RouteHeader { address_family: request.header.address_family, ..RouteHeader::default() };
         let failed = |source| NetworkError::Request { what: "list the routes".to_owned(), source };

@@ -213,11 +213,11 @@ impl Child {
             std::future::pending::<()>().await;
         };
         tokio::pin!(input, control);
-        // Dropped as soon as the client is gone, so that a program that still writes notices.
+        // The output is dropped as soon as the client is gone, so that the program's further writes fail.
         let mut output = Some(Box::pin(output));
         let mut status = None;
         let mut closed = false;
-        // Input is taken to the very end: a client that still sends would hold up the whole connection.
+        // Keep reading the client's input until the end, because unread input would block the whole connection.
         while status.is_none() || output.is_some() {
             tokio::select! {
                 result = self.process.wait(), if status.is_none() => {

@@ -68,10 +68,12 @@ pub(crate) fn transport(key: PrivateKey, settings: &Settings) -> russh::server::
         preferred,
         auth_rejection_time: Duration::from_millis(300),
         auth_rejection_time_initial: Some(Duration::ZERO),
-        // The connection counts refused keys itself; this also counts other methods.
+        // `Connection` enforces `MaxAuthTries` for rejected keys. russh's limit is higher, because russh also counts
+        // attempts with other methods.
         max_auth_attempts: defaults.max_auth_attempts + settings.number("MaxAuthTries").unwrap_or(0),
         inactivity_timeout: None,
-        // By default a computer that slept goes on where it was. TCP itself finds out about clients that are gone.
+        // ssh keepalives are off by default, so that a session survives while the client's computer is suspended. TCP
+        // detects clients that are gone.
         keepalive_interval: settings.time("ClientAliveInterval").filter(|interval| !interval.is_zero()),
         keepalive_max: settings.number("ClientAliveCountMax").unwrap_or(3),
         nodelay: true,

@@ -33,7 +33,7 @@ pub fn fingerprint() -> io::Result<String> {
 
 /// Loads the key at `path`, generating it first if it is missing.
 pub(crate) fn load_or_make(path: &Path) -> Result<PrivateKey, HostKeyError> {
-    // PID 1 and the server may both find none, and must not make one each.
+    // Lock the directory, so that PID 1 and the server cannot both find the key missing and generate different keys.
     let _turn = path.parent().map(|directory| {
         fs::create_dir_all(directory)?;
         File::open(directory).and_then(|directory| directory.lock().map(|()| directory))

@@ -30,12 +30,13 @@ fn take(account: &Account) -> io::Result<()> {
     let groups = &account.groups;
     let gid = account.gid;
     let uid = account.uid;
-    // SAFETY: plain numbers, and a slice that outlives the call. The raw call changes this thread only, where
-    // the function of libc changes all of them.
+    // SAFETY: the arguments are plain numbers and a slice that outlives the call. The raw system call changes only this
+    // thread, whereas libc's `setgroups` changes all threads.
     if unsafe { libc::syscall(libc::SYS_setgroups, groups.len(), groups.as_ptr()) } != 0 {
         return Err(io::Error::last_os_error());
     }
-    // SAFETY: plain numbers. Both calls return the value before; an invalid one only reads it.
+    // SAFETY: the arguments are plain numbers. Both system calls return the previous ID, so passing the invalid ID -1
+    // reads the current ID without changing it.
     let taken = unsafe {
         libc::syscall(libc::SYS_setfsgid, gid);
         libc::syscall(libc::SYS_setfsuid, uid);

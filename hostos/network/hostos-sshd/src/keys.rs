@@ -105,7 +105,8 @@ pub(crate) fn files(account: &Account, pattern: &str) -> Vec<PathBuf> {
     let text = path.to_string_lossy();
     let mut files =
         if unit_file::glob::is_pattern(pattern) { matching(&text).collect() } else { vec![path.clone()] };
-    // Ignition writes its keys there, and other systems merge them into this file.
+    // Also read `authorized_keys.d`, where Ignition writes its keys. Other systems merge that directory into
+    // `authorized_keys`.
     if path.ends_with(".ssh/authorized_keys") {
         files.extend(matching(&format!("{text}.d/*")));
     }

@@ -68,7 +68,8 @@ impl Listeners {
             result => result?,
         };
         let port = first.local_addr()?.port();
-        // It fails on a machine without IPv6, and where the first one serves both families.
+        // The second listener is optional: binding fails on a machine without IPv6, or if the first listener serves
+        // both families.
         let second = TcpListener::bind((hosts[1], port)).await.ok();
         let tasks = [Some(first), second].into_iter().flatten().map(|listener| {
             tokio::spawn(serve_port(listener, address.to_owned(), port.into(), client.clone())).abort_handle()

@@ -88,7 +88,7 @@ async fn accept(listener: TcpListener, server: Arc<Server>) {
                 Ok(admitted) => drop(connections.spawn(converse(stream, admitted, Arc::clone(&server)))),
                 Err(reason) => {
                     info!(%peer, reason, "connection refused");
-                    // Clients show a line that comes before the greeting with `-v`.
+                    // Send the reason in place of the version string. `ssh -v` shows such lines.
                     let _ =
                         stream.into_std().and_then(|mut it| it.write_all(format!("{reason}\r\n").as_bytes()));
                 }

@@ -166,7 +166,8 @@ impl Connection {
 
     fn order(&self, id: ChannelId, order: Control) {
         if let Some(control) = self.sessions.get(&id).and_then(|pending| pending.control.as_ref()) {
-            // A client that sends more orders than a program takes loses some: none is worth waiting for.
+            // If the queue is full, the control request is dropped. No such request is worth blocking the connection
+            // for.
             let _ = control.try_send(order);
         }
     }
@@ -183,7 +184,7 @@ impl Handler for Connection {
 
     async fn authentication_banner(&mut self) -> Result<Option<String>, Self::Error> {
         if let Some(error) = &self.config.error {
-            // Without a login, the owner has no other way to learn it.
+            // The owner cannot log in, so the banner is the only way to report the error.
             return Ok(Some(format!(
                 "No login is possible: {}, line {}, is not valid.\n",
                 error.path, error.line
@@ -199,7 +200,8 @@ impl Handler for Connection {
         key: PublicKeyOffer<'_>,
     ) -> Result<Auth, Self::Error> {
         self.offered = Some(key.algorithm.clone());
-        // russh shows a certificate only after the client has signed. Until then, any key may have one.
+        // russh passes on a certificate only after the client has signed. Until then, any offered key may belong to a
+        // valid certificate.
         if self.takes_certificates(user) {
             return Ok(Auth::Accept);
         }
@@ -283,7 +285,7 @@ impl Handler for Connection {
         port: &mut u32,
         session: &mut Session,
     ) -> Result<bool, Self::Error> {
-        // An empty address stands for all, which is loopback unless GatewayPorts is set.
+        // An empty address requests all interfaces, but is limited to loopback unless `GatewayPorts` is enabled.
         let gateway = self
             .login
             .as_ref()

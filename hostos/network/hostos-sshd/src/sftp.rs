@@ -31,7 +31,7 @@ const HANDLES: usize = 256;
 pub fn run(args: Vec<OsString>) -> ExitCode {
     let mut words = args.iter().skip(1).map(|word| word.to_string_lossy());
     while let Some(word) = words.next() {
-        // Options such as -R restrict the client, so they must not be skipped. Those of the log may.
+        // Only the logging options may be ignored. Other options, such as -R, restrict the client.
         if !["-e", "-f", "-l"].iter().any(|option| word.starts_with(option)) {
             eprintln!("sftp-server: `{word}` is not supported");
             return ExitCode::FAILURE;
@@ -290,7 +290,7 @@ impl Handler for Server {
         let mut files = Vec::new();
         for entry in entries.by_ref().take(BATCH) {
             let entry = entry.map_err(refused)?;
-            // One that has just been deleted is left out.
+            // An entry that has just been deleted is left out.
             if let Ok(meta) = entry.metadata() {
                 files.push(File::new(entry.file_name().to_string_lossy(), attributes(&meta)));
             }

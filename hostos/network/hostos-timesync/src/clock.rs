@@ -64,7 +64,7 @@ impl Clock for SystemClock {
         change.time.tv_sec = seconds;
         change.time.tv_usec = nanos;
         adjust(&mut change)?;
-        // It is right now: the kernel may write it to the hardware.
+        // Mark the clock as synchronised, so that the kernel may copy it to the hardware clock.
         let mut change = blank();
         change.modes = libc::ADJ_STATUS | libc::ADJ_MAXERROR | libc::ADJ_ESTERROR;
         change.status = libc::STA_PLL;

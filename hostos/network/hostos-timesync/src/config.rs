@@ -28,7 +28,7 @@ impl Config {
 
     fn below(directories: &[PathBuf]) -> Self {
         let mut merged = UnitFile::default();
-        // The main file of the last directory counts, drop-ins of all add to it.
+        // Only the last `timesyncd.conf` that exists is read. The drop-ins of all directories are applied on top of it.
         let main = directories
             .iter()
             .rev()

@@ -31,7 +31,8 @@ fn read_date(path: &Path) -> SystemTime {
 fn floor_of(build_date: &Path, kept: &Path) -> SystemTime {
     let built = read_date(build_date);
     let kept = kept.metadata().and_then(|meta| meta.modified()).unwrap_or(built);
-    // A time decades after the build was never right: it would lock the machine out of the present.
+    // A stored time decades after the build must be wrong. As a lower bound, it would make the machine reject the real
+    // time.
     let sane = kept < built + Duration::from_secs(30 * 365 * 86_400);
     if sane { built.max(kept) } else { built }
 }

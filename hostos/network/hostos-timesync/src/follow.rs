@@ -97,7 +97,8 @@ pub async fn follow_prompted(
         let names = servers.servers();
         let answer = tokio::select! {
             answer = first_answer(&names, &clock, floor, &mut kisses) => answer,
-            // The clock must not wait for servers that are out of reach.
+            // A prompt interrupts the query, so that unreachable servers do not delay correcting the clock after a
+            // pause.
             () = prompt.notified() => Err(QueryError::Name("the query was interrupted".to_owned())),
         };
         match answer {
@@ -115,11 +116,12 @@ pub async fn follow_prompted(
                 known = true;
                 after(&sample);
             }
-            // The clock was right a moment ago, and a question will be welcome again.
+            // Rate limiting is not a failure here: the clock was recently synchronised, and the server can be queried
+            // again later.
             Err(QueryError::Resting { .. }) if known => {}
             Err(error) => {
                 follower.failed();
-                // Once is enough for a network without a way out.
+                // Do not repeat the warning, because every query fails on a network without internet access.
                 if known || is_rejection(&error) && !is_rejection_logged {
                     is_rejection_logged = is_rejection(&error);
                     warn!(%error, "the clock is not compared with any server");
@@ -128,7 +130,7 @@ pub async fn follow_prompted(
             }
         }
         let pause = follower.pause();
-        // Many machines that start together must not query together for ever.
+        // Add jitter, so that machines that start together do not keep querying at the same time.
         let end = Instant::now() + pause + pause.mul_f64(rand::random::<f64>() / 10.0);
         while Instant::now() < end {
             if catch_up(&mut clock, &mut standstill, start) {

@@ -31,7 +31,7 @@ impl Follower {
     /// Records a sample, and returns how to adjust the clock.
     pub fn answered(&mut self, sample: &Sample) -> Action {
         self.failures = 0;
-        // An error within half the delay is not an error that could be known.
+        // An offset of up to half the round-trip delay is within the measurement error.
         let steps = sample.offset > STEP_FROM.max(sample.delay / 2);
         self.pause = Some(match self.pause {
             None => SHORTEST,

@@ -67,14 +67,14 @@ mod tests {
         kisses.note(server, *b"RATE", start);
         assert!(!kisses.may_query(server, at(63)));
         assert!(kisses.may_query(server, at(64)));
-        // Each RATE makes it less.
+        // Each further RATE doubles the interval between queries.
         kisses.note(server, *b"RATE", at(64));
         assert!(!kisses.may_query(server, at(64 + 127)));
         assert!(kisses.may_query(server, at(64 + 128)));
         kisses.note(server, *b"DENY", at(200));
         kisses.note(server, *b"RATE", at(201));
         assert!(!kisses.may_query(server, at(1_000_000)));
-        // A server that has just started is no reason.
+        // INIT means that the server has just started, and does not limit queries.
         let other = ([192, 0, 2, 2], 123).into();
         kisses.note(other, *b"INIT", start);
         assert!(kisses.may_query(other, start));

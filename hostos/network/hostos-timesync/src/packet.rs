@@ -130,10 +130,10 @@ mod tests {
     fn the_count_begins_again_in_2036() {
         let later = at(2_100_000_000);
         assert_eq!(reply(&answer(7, later), 7, at(BUILT)).expect("it is good").sent, later);
-        // A server that has no idea is not taken for one of the next century.
+        // A server with an unset clock reports 1970, which must not be read as a date in the next century.
         let unset = at(0);
         assert_eq!(reply(&answer(7, unset), 7, at(BUILT)).expect("it is well-formed").sent, unset);
-        // And a machine of 2040 does not fall back.
+        // In 2040, a timestamp is not read as a date before the rollover.
         let then = at(2_220_000_000);
         assert_eq!(reply(&answer(7, then), 7, at(2_200_000_000)).expect("it is good").sent, then);
     }

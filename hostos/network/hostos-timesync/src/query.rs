@@ -102,7 +102,7 @@ pub(crate) async fn query_rate_limited(
         }
     };
     let mut last = QueryError::Name(name.to_owned());
-    // A pool has many; three show whether it can be reached.
+    // A pool has many servers. Trying three is enough to show whether the pool is reachable.
     for server in servers.into_iter().take(3) {
         if !kisses.may_query(server, Instant::now()) {
             last = QueryError::Resting { server };
@@ -144,7 +144,7 @@ pub async fn query(
         let wall = clock.now();
         let start = Instant::now();
         if let Err(error) = socket.send(&packet::question(cookie)).await {
-            // A router may say only to the next question that the last one went nowhere.
+            // A router's ICMP error about the previous request may be reported only by this `send`.
             tracing::debug!(%server, %error, "time query failed");
             sleep_until(until).await;
             continue;
@@ -157,7 +157,7 @@ pub async fn query(
                 break;
             };
             match packet::reply(&buffer[..length], cookie, floor) {
-                // Of an earlier question, or of someone who guesses.
+                // The reply belongs to an earlier request, or is forged.
                 Err(BadReply::Foreign) => {}
                 Err(reason) => return Err(QueryError::Bad { server, reason }),
                 Ok(reply) => return evaluate(server, reply, wall, round, floor),
@@ -178,7 +178,7 @@ fn evaluate(
 ) -> Result<Sample, QueryError> {
     let inside = reply.sent.duration_since(reply.received).unwrap_or_default().min(round);
     let delay = round - inside;
-    // As long there as back is the best guess.
+    // Assume that the delay is the same in both directions.
     let time = reply.sent + delay / 2;
     if time < floor {
         return Err(QueryError::Early { server });

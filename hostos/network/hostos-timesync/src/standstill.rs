@@ -32,7 +32,8 @@ impl Standstill {
         let passed = now.hardware.duration_since(before.hardware).ok()?;
         let missing = passed.checked_sub(now.running.checked_sub(before.running)?)?;
         let apart = now.hardware.duration_since(now.shown).unwrap_or_else(|error| error.duration());
-        // Where both agree, the kernel has just set one by the other, or another process was faster.
+        // If the hardware and system clocks agree, there is nothing to correct: the kernel has just set one from the
+        // other, or another process has already corrected the pause.
         (missing >= LEAST && apart >= LEAST).then_some(missing)
     }
 }
@@ -59,13 +60,13 @@ mod tests {
         assert_eq!(second_of(reading(1000, 10, 1000), reading(1005, 15, 1005)), None);
         assert_eq!(second_of(reading(1000, 10, 1000), reading(1006, 15, 1005)), None, "rounding");
         assert_eq!(second_of(reading(1000, 10, 1000), reading(4605, 15, 1005)), Some(3600));
-        // Hardware that shows local time counts the seconds as well.
+        // A pause is also measured correctly if the hardware clock is set to local time.
         assert_eq!(second_of(reading(8200, 10, 1000), reading(8265, 15, 1005)), Some(60));
     }
 
     #[test]
     fn a_hardware_clock_that_was_set_is_no_pause() {
-        // By the machine's own clock, as the kernel does every eleven minutes.
+        // The hardware clock was set from the system clock, as the kernel does every eleven minutes.
         assert_eq!(second_of(reading(1000, 10, 4600), reading(4605, 15, 4605)), None);
         assert_eq!(second_of(reading(4600, 10, 1000), reading(1005, 15, 1005)), None);
         // Another process noticed the pause first.

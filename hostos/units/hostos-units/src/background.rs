@@ -43,15 +43,16 @@ fn run(task: Task) -> Result<(), String> {
 
 /// Runs in the child: does the work, reports a failure in one line, and exits.
 fn perform(output: &OwnedFd, work: impl FnOnce() -> Result<(), String>) -> ! {
-    // SAFETY: plain system calls on this new process. Nothing of the supervisor's stays open, so that no socket or
-    // pipe lives on here.
+    // SAFETY: plain system calls on this new process. The inherited descriptors are closed, so that the child keeps
+    // none of the supervisor's sockets or pipes open.
     unsafe {
         libc::setsid();
         libc::dup2(output.as_raw_fd(), 2);
         libc::syscall(libc::SYS_close_range, 3, libc::c_uint::MAX, 0);
     }
     crate::spawn::reset_signals(true);
-    // A hook of the supervisor's owner may end the machine.
+    // Replace the panic hook inherited from the program that runs the supervisor, because that hook may shut the
+    // machine down.
     std::panic::set_hook(Box::new(|_| {}));
     let code = match std::panic::catch_unwind(std::panic::AssertUnwindSafe(work)) {
         Ok(Ok(())) => 0,

@@ -30,7 +30,7 @@ impl Cgroups {
             root.join("cgroup.procs").exists() && fs::create_dir_all(root.join("system.slice")).is_ok()
         };
         let events = Inotify::init(InitFlags::IN_CLOEXEC | InitFlags::IN_NONBLOCK)?;
-        // As systemd: 15 % of what the machine can have.
+        // As in systemd, a unit's default task limit is 15 % of the machine's limit.
         let tasks = crate::host::tasks_total().unwrap_or(32_768) * 15 / 100;
         Ok(Self {
             root: root.filter(usable).map(Path::to_owned),
@@ -62,14 +62,15 @@ impl Cgroups {
     ) -> Option<(PathBuf, Vec<String>)> {
         let path = self.path(slice)?.join(name);
         fs::create_dir_all(&path).ok()?;
-        // Memory is always accounted for: only then does the kernel say whose process it killed.
+        // The memory controller is always enabled, because the kernel reports a unit's OOM kills only through that
+        // controller.
         self.enable_controllers(&path, if settings.is_empty() { &["pids", "memory"] } else { &CONTROLLERS });
         if !settings.iter().any(|(file, _)| *file == "pids.max") {
-            // A unit that says nothing still cannot take all processes of the machine.
+            // A default limit keeps a unit without `TasksMax=` from using up the machine's processes.
             write_default(&path.join("pids.max"), &self.default_tasks);
         }
         let refused = write_settings(&path, settings);
-        // A limit on memory without one on swap is none.
+        // A memory limit is ineffective unless swap is limited too.
         let limited = settings.iter().any(|(file, _)| *file == "memory.max");
         if limited && !settings.iter().any(|(file, _)| *file == "memory.swap.max") {
             write_default(&path.join("memory.swap.max"), "0");
@@ -116,7 +117,7 @@ impl Cgroups {
             leaf.ancestors().skip(1).take_while(|parent| parent.starts_with(root)).collect();
         parents.reverse();
         for above in parents {
-            // One by one, as one that is refused takes the others with it.
+            // Enable the controllers one by one, because a combined write fails entirely if one controller is refused.
             for controller in &usable {
                 let _ = fs::write(above.join("cgroup.subtree_control"), format!("+{controller}"));
             }

@@ -29,7 +29,7 @@ pub(crate) fn write(credentials: &Credentials, into: &Path, owner: Option<(u32, 
         }
         match fs::read(from) {
             Ok(secret) => write_one(into, name, &secret, owner)?,
-            // Then its text counts, if it has one.
+            // If the file is missing, fall back to an inline credential with the same name.
             Err(error)
                 if error.kind() == io::ErrorKind::NotFound
                     && credentials.texts.iter().any(|(known, _)| known == name) => {}

@@ -32,7 +32,7 @@ pub(crate) fn create(base: &Path, name: &str, mode: u32, owner: Owner) -> io::Re
             Err(Errno::EXIST) => false,
             Err(error) => return Err(error.into()),
         };
-        // With a link in a directory of its own, a user could choose what it is given.
+        // A user who owns the parent directory could place a symlink in it, and so be given ownership of any directory.
         let distrusts_links = owner != Owner::default() && rustix::fs::fstat(&directory)?.st_uid != 0;
         let resolve = if distrusts_links { ResolveFlags::NO_SYMLINKS } else { ResolveFlags::empty() };
         directory = match rustix::fs::openat2(&directory, part, DIRECTORY, Mode::empty(), resolve) {

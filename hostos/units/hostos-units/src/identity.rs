@@ -28,7 +28,7 @@ impl Identity {
         }
         let passwd = std::fs::read_to_string("/etc/passwd").unwrap_or_default();
         let group_file = std::fs::read_to_string("/etc/group").unwrap_or_default();
-        // A dynamic user without a name has the unit's.
+        // Without `User=`, a dynamic user is named after the unit.
         let name = exec.user.as_deref().unwrap_or(if exec.dynamic_user { unit.prefix() } else { "root" });
         let exhausted = || (exit::USER, "All numbers for dynamic users are taken.".to_owned());
         let user = match find_user(&passwd, name) {

@@ -398,7 +398,7 @@ pub fn apply_presets(options: &Options) -> Vec<String> {
         list_with(options, &rules).into_iter().filter_map(|file| Some((file.name.parse().ok()?, file.state)));
     let mut units: std::collections::BTreeMap<UnitName, String> = files.collect();
     let directories = LinkDirectories::default();
-    // Instances have no files of their own, as a rule: the preset names them.
+    // Instances of templates usually have no unit files of their own, so their names are taken from the preset rules.
     for name in rules.iter().flat_map(PresetRule::named) {
         if let Ok((config, path)) = install_of(options, &name) {
             let state = state(options, &directories, &name, &path, &config);

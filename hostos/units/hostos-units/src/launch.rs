@@ -169,7 +169,8 @@ impl System {
         let mut errors = Vec::new();
         for (directories, base, variable) in exec.directories(&self.options) {
             let owner = if variable == "CONFIGURATION_DIRECTORY" { Owner::default() } else { owner };
-            // systemd moves these below a closed directory, where an earlier image could not reach them after a rollback.
+            // A dynamic user's directories are protected by their mode. systemd instead moves them below a private
+            // directory, but an earlier image could not reach them there after a rollback.
             let is_private =
                 exec.dynamic_user && !matches!(variable, "CONFIGURATION_DIRECTORY" | "RUNTIME_DIRECTORY");
             let mode = if is_private { directories.mode & !0o077 } else { directories.mode };
@@ -214,7 +215,8 @@ impl System {
         }
         let into = crate::credentials::directory(&self.options.runtime_dir, launch.name.as_str());
         environment.insert("CREDENTIALS_DIRECTORY".into(), into.display().to_string());
-        // The main process has this very directory mounted, and may be reading it.
+        // Do not recreate the directory for later commands, because the main process has it mounted and may be reading
+        // it.
         if launch.step > Step::Start && into.exists() {
             return;
         }

@@ -26,7 +26,8 @@ impl NotifySocket {
         let flags = SockFlag::SOCK_CLOEXEC | SockFlag::SOCK_NONBLOCK;
         let fd = socket(AddressFamily::Unix, SockType::Datagram, flags, None)?;
         bind(fd.as_raw_fd(), &UnixAddr::new(path)?)?;
-        // Services that run as another user notify too; who may is decided by process.
+        // Every user may write to the socket, because services may run as any user. Messages are authorised by the
+        // sender's PID.
         std::fs::set_permissions(path, std::os::unix::fs::PermissionsExt::from_mode(0o777))?;
         setsockopt(&fd, PassCred, &true)?;
         Ok(Self { fd })

@@ -46,14 +46,15 @@ pub(crate) fn install(filters: &[BpfProgram]) -> io::Result<()> {
             len: u16::try_from(filter.len()).map_err(|_| io::ErrorKind::InvalidInput)?,
             filter: filter.as_ptr().cast::<libc::sock_filter>().cast_mut(),
         };
-        // SAFETY: the program has the layout of the kernel's and is only read during the call.
+        // SAFETY: `program` has the layout that the kernel expects, and is only read during the call.
         let set = || unsafe {
             libc::syscall(libc::SYS_seccomp, libc::SECCOMP_SET_MODE_FILTER, 0, &raw const program)
         };
         if set() == 0 {
             continue;
         }
-        // Without CAP_SYS_ADMIN a filter takes this promise.
+        // Without CAP_SYS_ADMIN, installing a filter requires `no_new_privs`.
+        //
         // SAFETY: plain system call on this process.
         if unsafe { libc::prctl(libc::PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0) } < 0 || set() != 0 {
             return Err(io::Error::last_os_error());
@@ -87,7 +88,7 @@ impl Rules {
             let rule = SeccompRule::new(conditions.collect::<Result<_, _>>()?)?;
             match self.by_syscall.entry(number) {
                 Entry::Vacant(entry) => drop(entry.insert(vec![rule])),
-                // Without rules it matches always already.
+                // An empty list of rules already matches every call.
                 Entry::Occupied(entry) if entry.get().is_empty() => {}
                 Entry::Occupied(mut entry) => entry.get_mut().push(rule),
             }
@@ -115,7 +116,7 @@ fn forbidden(confinement: &Confinement) -> Result<Rules, BackendError> {
         (confinement.no_host_name, "sethostname"),
         (confinement.no_host_name, "setdomainname"),
         (confinement.no_raw_io, "@raw-io"),
-        // Its policy is in memory, where a filter does not see it.
+        // `sched_setattr` is forbidden entirely, because its policy is behind a pointer, which a filter cannot follow.
         (confinement.no_realtime, "sched_setattr"),
     ];
     for (_, name) in wholly.iter().filter(|(wanted, _)| *wanted) {
@@ -123,14 +124,14 @@ fn forbidden(confinement: &Confinement) -> Result<Rules, BackendError> {
     }
     for (_, flag) in NAMESPACES.iter().filter(|(_, flag)| confinement.forbidden_namespaces & flag != 0) {
         rules.with_bits("unshare", 0, *flag)?;
-        // For `clone` this bit is a part of the signal.
+        // In the flags of `clone`, the bit of `CLONE_NEWTIME` is part of the exit signal's number.
         if *flag != CLONE_NEWTIME {
             rules.with_bits("clone", 0, *flag)?;
         }
         rules.with_bits("setns", 1, *flag)?;
     }
     if confinement.forbidden_namespaces != 0 {
-        // Any kind that the descriptor happens to be of.
+        // With type 0, `setns` would join a namespace of any type.
         rules.when("setns", &[(1, SeccompCmpOp::Eq, 0)])?;
     }
     if confinement.no_realtime {
@@ -145,7 +146,7 @@ fn forbidden(confinement: &Confinement) -> Result<Rules, BackendError> {
         rules.with_bits("shmat", 2, libc::SHM_EXEC)?;
     }
     if confinement.fixed_personality {
-        // Requesting it stays allowed, and setting what it is anyway.
+        // Querying the personality (-1) and setting the default personality (0) remain allowed.
         rules.when("personality", &[(0, SeccompCmpOp::Ne, -1), (0, SeccompCmpOp::Ne, 0)])?;
     }
     if confinement.no_suid_sgid {

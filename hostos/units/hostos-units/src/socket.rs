@@ -121,7 +121,7 @@ fn bound(
     if config.pass_credentials && family == AddressFamily::Unix {
         setsockopt(&fd, sockopt::PassCred, &true)?;
     }
-    // Beyond the limit of the system, which binds everyone but root.
+    // The `Force` options can exceed the system's limit on buffer sizes, but only root may use them.
     if let Some(size) = config.receive_buffer {
         setsockopt(&fd, sockopt::RcvBufForce, &size).or_else(|_| setsockopt(&fd, sockopt::RcvBuf, &size))?;
     }

@@ -73,7 +73,7 @@ impl Supervisor {
 
     fn reap_children(&mut self) {
         while let Some((pid, exit)) = crate::spawn::reap() {
-            // Its last output comes before its exit in the journal.
+            // Drain the process's output first, so that the journal shows the output before the exit.
             let system = &mut self.units.host;
             system.captures.drain(pid, &mut system.poller, &mut system.log);
             self.units.process_exited(pid, exit);
@@ -116,7 +116,7 @@ impl Supervisor {
 
     fn read_kernel_log(&mut self) {
         let Some(mut log) = self.kernel_log.take() else { return };
-        // So many at a time; the rest makes the descriptor ready again.
+        // Read a limited batch. If more messages remain, the poller reports the descriptor again.
         for _ in 0..256 {
             let Some(entry) = crate::journal::next_kernel_message(&mut log) else { break };
             self.units.host.log.journal.append(&entry);
@@ -133,7 +133,7 @@ impl Supervisor {
     }
 
     fn read_syslog(&mut self) {
-        // So many at a time; the rest makes the descriptor ready again.
+        // Read a limited batch. If more messages remain, the poller reports the descriptor again.
         for _ in 0..256 {
             let Some((pid, text)) = self.syslog.as_ref().and_then(NotifySocket::receive) else { return };
             let owner = self.units.unit_of_process(pid);
@@ -165,7 +165,7 @@ impl Supervisor {
         let Some(report) = self.units.host.exec_reports.remove(&id) else { return };
         self.units.host.poller.remove(report.as_fd());
         let mut byte = [0];
-        // Nothing to read means that exec closed it.
+        // End of file means that a successful exec closed the pipe.
         if matches!(nix::unistd::read(&report, &mut byte), Ok(0)) {
             self.units.service_executed(id);
         }

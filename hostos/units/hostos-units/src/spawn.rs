@@ -139,7 +139,7 @@ impl Plan {
             return Err(code);
         }
         if let Some(score) = self.oom_score_adjust {
-            // As systemd, which goes on in a container that may not lower the score.
+            // As in systemd, a permission error is ignored, because a container may not be allowed to lower the score.
             let written = fs::write("/proc/self/oom_score_adj", score.to_string());
             if written.is_err_and(|error| error.kind() != io::ErrorKind::PermissionDenied) {
                 return Err(exit::OOM_ADJUST);
@@ -149,7 +149,7 @@ impl Plan {
         // This comes first, because it needs descriptors that the next steps would replace or limit.
         if let Err((code, message)) = self.isolate() {
             if let Some(log) = &self.setup_log {
-                // Without the line, the exit code still names the step.
+                // If this write fails, the exit code still identifies the failed step.
                 let _ = nix::unistd::write(log, format!("{message}\n").as_bytes());
             }
             return Err(code);
@@ -189,7 +189,8 @@ impl Plan {
     fn set_descriptors(&self) -> Result<(), i32> {
         let standard =
             [(&self.stdin, 0, exit::STDIN), (&self.stdout, 1, exit::STDOUT), (&self.stderr, 2, exit::STDOUT)];
-        // Out of the way of the numbers to come, so that none overwrites another.
+        // First copy each descriptor to a number above all target numbers, so that `dup2` overwrites no descriptor that
+        // is still needed.
         let above = 3 + i32::try_from(self.passed.len()).unwrap_or(0);
         let mut moved: Vec<(RawFd, RawFd)> = Vec::new();
         for (fd, number, code) in standard {
@@ -197,7 +198,8 @@ impl Plan {
             moved.push((duplicate_above(fd.as_raw_fd(), above).ok_or(code)?, number));
         }
         for (index, fd) in (0..).zip(&self.passed) {
-            // The supervisor's own sockets never block, most programs expect the opposite.
+            // The supervisor's sockets are non-blocking, but most programs expect blocking sockets.
+            //
             // SAFETY: plain system calls on a descriptor of this process.
             unsafe {
                 let flags = libc::fcntl(fd.as_raw_fd(), libc::F_GETFL);
@@ -251,7 +253,7 @@ impl Plan {
     }
 
     fn set_privileges(&self) -> Result<(), i32> {
-        // It holds from exec on, so the user can still be changed.
+        // The bounding set takes effect only at exec, so this process can still change its user below.
         if let Some(set) = self.bounding_set {
             crate::sandbox::limit_capabilities(set)?;
         }
@@ -289,7 +291,7 @@ impl Plan {
         let pid = CString::new(pid).unwrap_or_default();
         let mut environment: Vec<_> = self.environment.iter().map(|word| word.as_ptr()).collect();
         environment.push(pid.as_ptr());
-        // sd_listen_fds wants to hear that the descriptors are meant for this very process.
+        // `sd_listen_fds` accepts the descriptors only if `LISTEN_PID` is the process's own PID.
         let listen = CString::new(format!("LISTEN_PID={}", std::process::id())).unwrap_or_default();
         if !self.passed.is_empty() {
             environment.push(listen.as_ptr());
@@ -331,8 +333,8 @@ pub(crate) fn reset_signals(ignore_sigpipe: bool) {
         let mut none = std::mem::MaybeUninit::uninit();
         libc::sigemptyset(none.as_mut_ptr());
         libc::sigprocmask(libc::SIG_SETMASK, none.as_ptr(), std::ptr::null_mut());
-        // What this process ignores, a program would ignore too. A supervisor in the background of a shell ignores
-        // SIGINT.
+        // Ignored signals stay ignored across exec, so reset them. For example, a supervisor that a shell starts in the
+        // background ignores SIGINT.
         for signal in 1..32 {
             libc::signal(signal, libc::SIG_DFL);
         }
@@ -358,8 +360,8 @@ fn set_limit(resource: u32, soft: u64, hard: u64) -> Result<(), i32> {
 
 /// Sends a signal, and returns whether any process received it. A negative `pid` names a process group.
 pub(crate) fn kill(pid: i32, signal: i32) -> bool {
-    // SAFETY: plain system call. 0 and 1, which would reach the caller's group or init, and -1,
-    // which would reach everyone, are never sent to.
+    // SAFETY: plain system call. The check excludes PID 0 (the caller's process group), 1 (init) and -1 (all
+    // processes).
     !matches!(pid, -1..=1) && unsafe { libc::kill(pid, signal) } == 0
 }
 

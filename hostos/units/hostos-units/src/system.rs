@@ -159,7 +159,7 @@ impl System {
     fn touch_timer_stamp(&mut self, name: &UnitName) {
         let path = self.stamp_file(name);
         let created = path.parent().map_or(Ok(()), fs::create_dir_all);
-        // A write, even of nothing new, sets the time.
+        // Rewriting the empty file updates its modification time.
         if let Err(error) = created.and_then(|()| fs::write(&path, "")) {
             tracing::warn!(path = %path.display(), %error, "could not record a timer's last run");
         }

@@ -102,7 +102,7 @@ fn holds(parameter: &str, hypervisor: Option<&str>, container: Option<&str>) -> 
         (Some(wanted), _) => wanted == (hypervisor.is_some() || container.is_some()),
         (None, "vm") => hypervisor.is_some() && container.is_none(),
         (None, "container") => container.is_some(),
-        // As the innermost one hides what is around it.
+        // Only the innermost virtualisation counts, so a container takes precedence over a hypervisor.
         (None, name) => container.or(hypervisor) == Some(name),
     }
 }

@@ -127,7 +127,7 @@ impl Spare {
         let mounts = fs::read("/proc/self/mounts")?;
         for path in other_disks(&String::from_utf8_lossy(&mounts)) {
             let target = below(staging, &path);
-            // The name of the directory may be unreadable too.
+            // On the failed disk, even the lookup of the mount point may fail.
             if fs::create_dir_all(&target).is_err()
                 || mount_at(Some(&path), &target, None, MsFlags::MS_BIND, None).is_err()
             {

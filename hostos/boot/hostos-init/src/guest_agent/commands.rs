@@ -45,7 +45,7 @@ static COMMANDS: &[Command] = &[
     unless_frozen("guest-fsfreeze-freeze", &[], freeze),
     unless_frozen("guest-fsfreeze-freeze-list", &["mountpoints"], freeze),
     unless_frozen("guest-get-fsinfo", &[], |_, _| filesystems::describe()),
-    // The minimum only permits an agent to leave small ranges out.
+    // `minimum` is ignored: it allows an agent to skip small ranges, but does not require that.
     unless_frozen("guest-fstrim", &["minimum"], |_, _| filesystems::trim()),
     unless_frozen(SHUTDOWN, &["mode"], |_, arguments| host::shut_down(&arguments["mode"])),
 ];

@@ -35,11 +35,12 @@ pub(super) fn freeze(paths: Option<&[String]>) -> io::Result<usize> {
         chosen.retain(|filesystem| paths.contains(&filesystem.path));
     }
     let mut count = 0;
-    // A filesystem on a loop device has to write to one that was mounted earlier.
+    // Freeze in reverse mount order, because a filesystem on a loop device must flush to a filesystem that was mounted
+    // earlier.
     for filesystem in chosen.iter().rev() {
         match filesystem.set_frozen(true) {
             Ok(()) | Err(Errno::EBUSY) => count += 1,
-            // As with FAT.
+            // Some filesystems, such as FAT, do not support freezing.
             Err(Errno::EOPNOTSUPP) => {}
             Err(error) => {
                 thaw()?;

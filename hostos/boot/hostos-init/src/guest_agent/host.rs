@@ -45,7 +45,7 @@ pub(super) fn interfaces() -> io::Result<Value> {
         let addresses: Value =
             entries.iter().filter(|it| it.interface_name == name).filter_map(address).collect();
         let mut interface = json!({ "name": name, "ip-addresses": addresses });
-        // The first entry of an interface is that of its link.
+        // An interface's first entry holds its link-layer address.
         if let Some(mac) = entry.address.and_then(|address| address.as_link_addr()?.addr()) {
             interface["hardware-address"] = mac.map(|byte| format!("{byte:02x}")).join(":").into();
         }

@@ -99,7 +99,7 @@ impl Watcher {
 
 /// Drops about `cache` bytes of the least recently used page cache, and compacts memory.
 pub(super) fn release(cache: u64) -> io::Result<()> {
-    // It fails if it found less than that.
+    // This write fails if the kernel reclaims fewer bytes than requested.
     let dropped = fs::write("/sys/fs/cgroup/memory.reclaim", cache.to_string());
     fs::write("/proc/sys/vm/compact_memory", "1").and(dropped)
 }
@@ -107,7 +107,7 @@ pub(super) fn release(cache: u64) -> io::Result<()> {
 /// Drops all caches except the code of running programs, and returns every free page to the hypervisor.
 pub(super) fn release_all() -> io::Result<()> {
     report_single_pages(true);
-    // 4 keeps it out of the kernel's log; 3 is files, names and inodes.
+    // Writing 4 stops the kernel from logging the drop. Writing 3 drops the page cache, dentries and inodes.
     ["4", "3"].iter().try_for_each(|what| fs::write("/proc/sys/vm/drop_caches", what))?;
     fs::write("/proc/sys/vm/compact_memory", "1")
 }

@@ -17,7 +17,8 @@ pub(super) fn follow(etc: &Path, zone: &str) -> io::Result<()> {
     let link = etc.join("localtime");
     let has_zone = |name: &str| fs::read_link(&link).is_ok_and(|it| it == Path::new(ZONES).join(name));
     let read = |file: &str| fs::read_to_string(etc.join(file)).unwrap_or_default();
-    // A config and `timedatectl` leave the same name in both places.
+    // The default zone has a link to `UTC`, but `Etc/UTC` in /etc/timezone. If a config or `timedatectl` chose UTC, the
+    // link and the file have the same name.
     let is_inherited =
         if has_zone("UTC") { read("timezone") == "Etc/UTC\n" } else { has_zone(&read(INHERITED)) };
     if has_zone(zone) || !is_inherited {

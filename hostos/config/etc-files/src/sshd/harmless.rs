@@ -33,7 +33,8 @@ pub(super) fn is_harmless(word: &str) -> bool {
     if let Some((_, harmless)) = similar.min() {
         return harmless;
     }
-    // Anything else may be the rest of a list of users or addresses, on a line of its own.
+    // A word that does not look like a keyword is not harmless: it may continue a list of users or addresses from the
+    // previous line.
     let mut rests = KEYWORD_PREFIXES.split(' ').filter_map(|prefix| word.strip_prefix(prefix));
     let looks_like_keyword = rests.any(|rest| rest.starts_with(|c: char| c.is_ascii_uppercase()))
         && word.chars().all(|c| c.is_ascii_alphanumeric());

@@ -23,7 +23,7 @@ struct Parser<'a> {
 pub(super) fn read(files: &dyn Files) -> Policy {
     let mut parser = Parser { files, read: Vec::new(), policy: Policy::default() };
     parser.file("/etc/sudoers");
-    // Unless the main file has included them.
+    // Files that /etc/sudoers has already included are not read again.
     parser.directory(DIRECTORY);
     parser.policy
 }

@@ -88,7 +88,7 @@ fn absence(config: &Config, program: &str) -> Option<&'static str> {
     let known =
         table::MISSING_PROGRAMS.iter().find(|(names, _)| is_listed(names, name)).map(|(_, reason)| *reason);
     if !program.contains('/') {
-        // Any other name may be installed into the PATH by then.
+        // Report only the programs in the table. Any other program may be installed into the PATH before the unit runs.
         let reason = known?;
         let is_installed = config.to_json().contains(&format!("bin/{name}"));
         return if is_installed { None } else { Some(reason) };
@@ -102,7 +102,7 @@ fn absence(config: &Config, program: &str) -> Option<&'static str> {
 
 fn requirements(config: &Config, unit: &UnitFile, is_whole: bool) -> Vec<String> {
     let required = ["Requires", "Requisite", "BindsTo"].into_iter().flat_map(|key| unit.names("Unit", key));
-    // Mount and swap units appear with what is mounted.
+    // Mount and swap units need no unit file: they appear when a filesystem is mounted or swap is enabled.
     let absent = required.filter(|name| !is_listed("*%* *.mount *.swap", name) && !exists(config, name));
     let reasons = absent.filter_map(|name| {
         let reason = why_missing(&name, is_whole)?;

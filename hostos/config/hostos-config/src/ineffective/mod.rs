@@ -97,7 +97,7 @@ fn entry_warnings(config: &Config, name: &str, is_whole: bool) -> Vec<Diagnostic
     };
     let storage = &config.storage;
     let files = storage.files.iter().enumerate().map(|(index, file)| ("files", index, &file.path));
-    // A link to /dev/null turns something off, which it is already.
+    // A link to /dev/null gets no warning: it disables a file, and a file that has no effect is disabled already.
     let links =
         storage.links.iter().enumerate().filter(|(_, link)| link.target.as_deref() != Some("/dev/null"));
     for (list, index, path) in files.chain(links.map(|(index, link)| ("links", index, &link.path))) {
@@ -151,7 +151,7 @@ fn reason_for_path(config: &Config, path: &str, is_whole: bool) -> Option<String
         None => listed.map(|(_, reason)| (*reason).to_owned()),
     };
     if let Some(reason) = reason {
-        // The config may bring the program that reads it.
+        // Do not warn if a unit mentions the path, because the config may supply the program that reads the file.
         let is_read = |text: &Option<String>| text.as_ref().is_some_and(|text| text.contains(path));
         let mentions =
             |unit: &Unit| is_read(&unit.contents) || unit.dropins.iter().any(|it| is_read(&it.contents));
@@ -162,7 +162,7 @@ fn reason_for_path(config: &Config, path: &str, is_whole: bool) -> Option<String
     let unit = match directory.rsplit_once('.')? {
         (unit, "d") if unit.contains('.') && !unit.contains("-.") => unit,
         (_, "wants" | "requires") => {
-            // Such a link may lead to a unit file anywhere.
+            // The link's target may be a unit file that the config writes outside the unit directories.
             let target = config.storage.links.iter().find(|link| link.path == path)?.target.as_ref()?;
             (!config.storage.files.iter().any(|own| own.path == *target)).then_some(file)?
         }

@@ -192,8 +192,8 @@ proptest! {
 
     #[test]
     fn three_generations_merge_alike_from_either_end(a in config(), b in config(), c in config()) {
-        // A path that changes its kind and back loses what the first generation said of it when merged from
-        // the left only, so the law is stated for files alone.
+        // Associativity is tested for files only. If a path changes its kind in `b` and changes back in `c`, merging
+        // from the left loses the settings from `a`, but merging from the right keeps them.
         let files = |mut config: Config| {
             config.storage.directories.clear();
             config.storage.links.clear();

@@ -175,7 +175,7 @@ impl Accounts {
                 homes.push(NewHome::Move { from: before.home.clone(), user: name.clone() });
             }
         }
-        // The home is at its new place when it changes hands.
+        // Move the home directory before changing its owner, because the change of owner uses the new path.
         homes.reverse();
         Ok(homes)
     }

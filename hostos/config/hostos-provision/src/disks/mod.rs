@@ -88,7 +88,8 @@ pub(crate) fn plan(storage: &Storage) -> Result<DiskPlan, DiskError> {
             array.devices.iter().try_for_each(|name| devices::find(name).map(drop))?;
         }
     }
-    // A filesystem on a new partition or array cannot be evaluated now, unless it has to exist already.
+    // Skip filesystems whose partition or array may not have been created yet. On partitions, XFS and btrfs are checked
+    // anyway, because these filesystems must already exist.
     for filesystem in &storage.filesystems {
         let is_on_array = !storage.raid.is_empty() && filesystem.device.starts_with("/dev/md");
         let must_exist = matches!(filesystem.format.as_deref(), Some("xfs" | "btrfs"));

@@ -46,7 +46,8 @@ pub(super) fn arrange(old: &Table, partitions: &[Partition], room: Room) -> Resu
     let mut disk = Arrangement { table: old.clone(), room };
     let resolved: Vec<(u32, &Partition)> =
         partitions.iter().map(|desired| (existing(old, desired), desired)).collect();
-    // Removals first: they make room. Then those with numbers, so that the others see which are free.
+    // Remove partitions first, to make room. Then create the partitions with explicit numbers, so that the rest can
+    // choose from the numbers that remain.
     for (number, desired) in &resolved {
         disk.remove(*number, desired)?;
     }
@@ -127,7 +128,7 @@ impl Arrangement {
         let length = entry.last - entry.first + 1;
         let size_differs = match (desired.size_mib, self.mib(desired.size_mib)) {
             (_, Some(size)) => size != length,
-            // All that is free behind it, but for less than a MiB.
+            // Size 0 requests all available space. The partition matches if less than a MiB is free after it.
             (Some(0), _) => self.end_of_gap(number, entry.first) - entry.last >= self.room.per_mib,
             _ => false,
         };

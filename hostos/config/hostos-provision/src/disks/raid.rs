@@ -23,7 +23,7 @@ pub(super) fn create(wanted: &Raid) -> Result<String, DiskError> {
 /// Adds arrays to the target's `/etc/mdadm.conf`, so that later boots start them.
 pub(crate) fn list_arrays(lines: &[String], root: &Path) -> Result<(), DiskError> {
     let path = root.join(md_raid::CONFIG.trim_start_matches('/'));
-    // The config, or a boot that failed later, may have written it.
+    // The file may already list an array, written by the config or by an earlier boot that then failed.
     let listed = std::fs::read_to_string(&path).unwrap_or_default();
     for line in lines.iter().filter(|line| !listed.contains(*line)) {
         let list = std::fs::File::options().append(true).create(true).open(&path);

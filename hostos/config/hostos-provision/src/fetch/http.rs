@@ -151,7 +151,7 @@ impl Request<'_> {
                 301 | 302 | 303 | 307 | 308 => {
                     let location = response.header("Location").ok_or(HttpError::Redirects)?;
                     address = address.join(location).ok_or(HttpError::Redirects)?;
-                    // What the config says to one server is not for another.
+                    // The config's headers are meant for the original server, so they are not sent after a redirect.
                     headers = &[];
                 }
                 status => return Err(HttpError::Status { status }),
@@ -205,7 +205,7 @@ impl Request<'_> {
             authorize(blocking_http::Request::new("CONNECT", &target, &target), "Proxy-Authorization", proxy);
         let response = request.send(stream, &[]).map_err(|source| failed(proxy, source))?;
         match response.status {
-            // Nothing is lost with the buffer: in TLS the client speaks first.
+            // Discarding the read buffer loses no data, because a TLS server sends nothing before the client's hello.
             200..=299 => self.secure(response.into_stream().into_inner(), address),
             status => Err(HttpError::Proxy { proxy: proxy.authority(), status }),
         }

@@ -109,7 +109,7 @@ fn a_config_drive_is_found_and_read() {
     if !own_mounts() {
         return;
     }
-    // Such drives are iso9660 or vfat, which not every kernel has; what is read is the same.
+    // Real config drives are iso9660 or vfat, which not every kernel supports. An ext4 drive is read in the same way.
     let drive = image(16 * MIB);
     let label = Marks { label: Some("config-2"), uuid: None };
     make_filesystem(drive.path(), Format::Ext4, &label).expect("it is made");

@@ -107,7 +107,7 @@ impl Translator<'_> {
                 self.out.set(path, mode, &node.at);
             }
             Kind::Object(fields) => {
-                // `$.ignition` has its version already.
+                // Keep an existing object, because `$.ignition` already contains the version.
                 if self.out.get(path).is_none_or(serde_json::Value::is_null) {
                     self.out.set(path, json!({}), &node.at);
                 }

@@ -40,7 +40,8 @@ impl Translator<'_> {
         if depth > MAX_DEPTH {
             return Err(at.error(format!("the tree is more than {MAX_DEPTH} directories deep")));
         }
-        // Otherwise directories are only created as parents, and existing ones stay as they are.
+        // A directory gets its own entry only if the tree sets a directory mode or an owner. Otherwise it is created
+        // implicitly as a parent, or left unchanged if it exists.
         if !target.is_empty() && (tree.dir_mode.is_some() || !tree.owners.is_empty()) {
             let directory = self.out.entry(DIRECTORIES, "path", target, at);
             self.out.set_default(&format!("{directory}.mode"), tree.dir_mode.unwrap_or(0o755), at);

@@ -18,8 +18,8 @@ pub(super) fn add(out: &mut Output, root: &Node) -> Result<()> {
         script(out, "bootcmd", commands, "Before=docker.service\n", "")?;
     }
     if let Some(commands) = root.get("runcmd") {
-        // After the target, so that a command may start any unit and wait for it. As with cloud-init, a command that
-        // fails or reboots is not repeated.
+        // The script runs after multi-user.target, so that a command may start any unit and wait for it. As with
+        // cloud-init, a command that fails or reboots is not repeated.
         let done = format!("{SCRIPTS}/runcmd.started");
         let order = format!("After=multi-user.target\nConditionPathExists=!{done}\n");
         script(out, "runcmd", commands, &order, &format!("ExecStartPre=/usr/bin/touch {done}\n"))?;
@@ -81,13 +81,13 @@ fn unit(out: &mut Output, node: &Node) -> Result<()> {
     let Some(command) = node.get("command") else { return Ok(()) };
     match command.text()? {
         "start" | "restart" | "reload-or-restart" => {
-            // The unit need not have an [Install] section.
+            // Add a `Wants=` drop-in to the target, because the unit may have no `[Install]` section.
             let target = out.entry(UNITS, "name", "multi-user.target", &command.at);
             let file = format!("cloud-config-{name}.conf");
             let drop_in = out.entry(&format!("{target}.dropins"), "name", &file, &command.at);
             out.set(&format!("{drop_in}.contents"), format!("[Unit]\nWants={name}\n"), &command.at);
             if content.is_none() && !name.contains('@') {
-                // This gets a unit that does not exist its warning.
+                // Enabling the unit causes a warning if the unit does not exist.
                 out.set(&format!("{unit}.enabled"), true, &command.at);
             }
         }

@@ -13,7 +13,7 @@ const KEYS: [&str; 8] = ["path", "content", "encoding", "owner", "permissions", 
 pub(super) fn add(out: &mut Output, entry: &Node) -> Result<()> {
     check_keys(out, entry, &KEYS)?;
     let path = entry.require("path")?;
-    // cloud-init runs in the root directory.
+    // A relative path is resolved against `/`, which is cloud-init's working directory.
     let parts: Vec<_> = path.text()?.split('/').filter(|part| !matches!(*part, "" | ".")).collect();
     let name = format!("/{}", parts.join("/"));
     let content = entry.get("content").map(|content| decode(content, entry.get("encoding"))).transpose()?;

@@ -217,7 +217,7 @@ impl Client {
                 Request::select(&self.mac, self.transaction, address, server)
             }
             Phase::Renewing => Request::renew(&self.mac, lease?.address, lease?.server),
-            // This form also works if the address or its routes were removed.
+            // An INIT-REBOOT request is used, because it works even if the address or its routes were removed.
             Phase::Rebinding => Request::reboot(&self.mac, lease?.address),
         })
     }

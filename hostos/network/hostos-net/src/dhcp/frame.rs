@@ -18,7 +18,7 @@ pub(super) fn broadcast(payload: &[u8]) -> Vec<u8> {
     ip[10..12].copy_from_slice(&sum.to_be_bytes());
     let mut udp = [CLIENT_PORT, SERVER_PORT, length, 0].map(u16::to_be_bytes).concat();
     udp.extend(payload);
-    // A sum that happens to be zero reads as "none", which IPv4 allows.
+    // A checksum that happens to be zero means "no checksum", which UDP over IPv4 allows.
     let sum = checksum(&[&addresses[..], &[0, UDP], &length.to_be_bytes(), &udp].concat());
     udp[6..8].copy_from_slice(&sum.to_be_bytes());
     [ip, udp].concat()

@@ -92,7 +92,7 @@ impl Request {
     /// Sets the host name that the request sends to the server.
     #[must_use]
     pub fn named(mut self, name: Option<&str>) -> Self {
-        // Longer ones would not fit an option.
+        // A DHCP option holds at most 255 bytes.
         self.name = name.filter(|name| (1..=255).contains(&name.len())).map(ToOwned::to_owned);
         self
     }
@@ -136,7 +136,8 @@ impl Request {
         let mac = self.mac.first_chunk().copied().unwrap_or_default();
         let mut packet = Packet::new(self.kind.message_type(), self.transaction, mac);
         packet.seconds = u16::try_from(since.as_secs()).unwrap_or(u16::MAX);
-        // Without an address, only broadcasts are sure to arrive: a bond may have changed its hardware address.
+        // Request broadcast replies unless renewing. A unicast reply to a client without an IP address may be lost,
+        // because a bond may have changed its hardware address.
         packet.flags = if self.renewing() { 0 } else { BROADCAST };
         packet.client_address = self.current;
         let mut client = vec![1];
@@ -146,7 +147,7 @@ impl Request {
         if let Some(address) = self.wanted {
             packet.add(option::REQUESTED_ADDRESS, &address.octets());
         }
-        // RFC 2131 4.3.2: a client that renews names the server by writing to it.
+        // RFC 2131 4.3.2: a renewal is sent directly to the server, and must not have a server identifier.
         if let Some(server) = self.server
             && !self.renewing()
         {
@@ -157,7 +158,7 @@ impl Request {
         }
         let wanted = [
             option::SUBNET_MASK,
-            // RFC 3442 wants it before the router's.
+            // RFC 3442 requires this option to be listed before the router option.
             option::CLASSLESS_ROUTES,
             option::ROUTER,
             option::STATIC_ROUTES,
@@ -369,7 +370,7 @@ mod tests {
             Message::decode(&packet).unwrap().lease().unwrap()
         };
         let router: (u8, &[u8]) = (option::ROUTER, &[10, 0, 2, 2]);
-        // In two parts, as a long list comes.
+        // The routes are split across two options, as a server does with a long list.
         let both = lease(&[
             router,
             (option::CLASSLESS_ROUTES, &[0, 10, 0, 2, 1, 32, 169, 254, 169, 254, 10, 0]),
@@ -378,7 +379,7 @@ mod tests {
         assert_eq!(both.router, Some(Ipv4Addr::new(10, 0, 2, 1)));
         let metadata = route([169, 254, 169, 254], 32, [10, 0, 2, 3]);
         assert_eq!(both.routes, [metadata, route([172, 16, 0, 0], 12, [0, 0, 0, 0])]);
-        // Without a default route there, there is none.
+        // Classless routes override the router option, even if they include no default route.
         assert_eq!(lease(&[router, (option::CLASSLESS_ROUTES, &[8, 10, 10, 0, 2, 1])]).router, None);
         // What does not add up is not a list of routes.
         let broken = lease(&[router, (option::CLASSLESS_ROUTES, &[33, 10, 10, 0, 2, 1])]);

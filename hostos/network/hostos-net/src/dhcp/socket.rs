@@ -71,7 +71,7 @@ impl Socket {
         let Some(packets) = &self.packets else { return std::future::pending().await };
         let mut datagram = vec![0; MAX_PACKET];
         loop {
-            // A link that goes down causes one error.
+            // Errors are ignored: the socket reports a single error when the link goes down.
             if let Ok(length) = packets.recv(&mut datagram).await
                 && let Some(payload) = frame::payload(&datagram[..length])
             {
@@ -83,14 +83,14 @@ impl Socket {
     pub(crate) fn close(&mut self) {
         self.unicast = None;
         if let Some(packets) = self.packets.take() {
-            // The kernel waits for an RCU grace period here, which must not hold up the boot.
+            // Closing a packet socket waits for an RCU grace period in the kernel, which must not delay the boot.
             tokio::task::spawn_blocking(move || drop(packets));
         }
     }
 }
 
 fn open_packets(address: &LinkAddr) -> io::Result<UdpSocket> {
-    // It receives nothing until it is bound to a protocol, so nothing gets past the filter.
+    // The socket receives nothing until it is bound to a protocol, so no packet arrives before the filter is attached.
     let fd = socket(AddressFamily::Packet, SockType::Datagram, FLAGS, None)?;
     filter::attach(&fd, &ANSWERS)?;
     bind(fd.as_raw_fd(), address)?;

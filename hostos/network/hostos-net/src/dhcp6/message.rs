@@ -58,7 +58,7 @@ impl Question<'_> {
         let wanted = [OPTION_DNS, OPTION_DOMAINS, OPTION_SNTP, OPTION_NTP].map(u16::to_be_bytes);
         put(&mut packet, OPTION_WANTED, &wanted.concat());
         if self.kind != Kind::InformationRequest {
-            // One group of addresses, whose number and times the server need not know.
+            // One identity association (IA_NA), with ID 1. Its timers are zero, which leaves them to the server.
             let mut group = vec![0; 12];
             group[3] = 1;
             for address in self.addresses {
@@ -204,7 +204,7 @@ mod tests {
             (answer.dns, answer.domains),
             (vec!["fd00::53".parse().unwrap()], vec!["lan.test".to_owned()])
         );
-        // An address for no time at all is taken back.
+        // An address with a lifetime of zero is revoked.
         assert!(
             Answer::decode(&reply(0), Kind::Reply, &question()).expect("it is ours").addresses.is_empty()
         );

@@ -155,14 +155,14 @@ pub(super) fn route(settings: &[Setting], warnings: &mut Vec<Warning>) -> Option
                 bad = true;
                 Err(format!("{}={} is not supported, so the route is skipped", setting.key, setting.value))
             }
-            // What it says follows from the rest.
+            // The scope is ignored, because it follows from the route's other settings.
             "Scope" => Ok(()),
             _ => Err(setting.unknown("Route")),
         };
         bad |= done.is_err() && ["Gateway", "Destination"].contains(&setting.key.as_str());
         warn(warnings, setting, done);
     }
-    // Half a route would lead elsewhere than was meant.
+    // A route that was only partly understood is skipped, because it would misdirect traffic.
     (!bad && route.is_ipv4().is_some()).then_some(route)
 }
 

@@ -65,7 +65,7 @@ impl Match {
             "Path" => words(&mut self.paths),
             "MACAddress" | "PermanentMACAddress" => setting.list(&mut self.macs, mac),
             other => {
-                // Ignoring it would give links a network that was not meant for them.
+                // Ignoring an unknown condition would apply the file to links that it was not meant for.
                 self.impossible = true;
                 Err(format!("{other}= of [Match] is not understood, so the file is for no link"))
             }
@@ -99,7 +99,8 @@ impl Match {
     pub(crate) fn fits_identity(&self, link: &LinkFacts, identity: &Identity<'_>) -> bool {
         let names = [&link.name].into_iter().chain(identity.alternative_names);
         let names: Vec<&str> = names.map(String::as_str).collect();
-        // These borrow their address from hardware, which is what an address alone stands for.
+        // Bonds, bridges and VLANs inherit their MAC address from a network card. A match by MAC address alone is meant
+        // for the card.
         let is_borrowed = matches!(identity.kind, "bond" | "bridge" | "vlan") && self.has_no_pattern();
         let has_address = |mac: &Vec<u8>| *mac == link.mac || mac == identity.permanent;
         !self.impossible

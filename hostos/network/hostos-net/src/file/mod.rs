@@ -137,7 +137,8 @@ impl Default for DhcpSettings {
             use_routes: true,
             use_ntp: true,
             use_hostname: true,
-            // networkd does not by default, but what a machine without files does is to search there.
+            // This is off by default in networkd. It is on here, because a machine without `.network` files also uses
+            // the search domains from DHCP.
             use_domains: true,
             use_mtu: false,
             route_metric: None,
@@ -166,7 +167,8 @@ impl NetworkFile {
             ntp: Vec::new(),
             link_local: true,
             accept_ra: Some(true),
-            // networkd does not by default; CoreOS' own file turns it on, and clouds with overlay networks need it.
+            // `UseMTU` is off by default in networkd, but CoreOS's default file turns it on, and clouds with overlay
+            // networks need it.
             dhcp: DhcpSettings { use_mtu: true, ..DhcpSettings::default() },
             ra_dns: true,
             dhcp6: Dhcp6Settings::default(),
@@ -276,7 +278,7 @@ impl NetworkFile {
             "MTUBytes" => self.mtu = Some(setting.mtu()?),
             "Unmanaged" => self.unmanaged = setting.boolean()?,
             "RequiredForOnline" => {
-                // States such as `degraded` are shades of yes.
+                // An operational state such as `degraded` counts as `yes`.
                 self.required = unit_file::parse_bool(&setting.value).unwrap_or(true);
             }
             _ => return Err(setting.unknown("Link")),
@@ -287,12 +289,12 @@ impl NetworkFile {
     fn set_network(&mut self, setting: &Setting) -> Result<(), String> {
         match setting.key.as_str() {
             "Description" => {}
-            // Neither is ever done.
+            // LLDP is never received or sent, so turning it off needs no action.
             "LLDP" | "EmitLLDP" if setting.boolean() == Ok(false) => {}
             "DHCP" => {
                 self.dhcp4 = match setting.value.as_str() {
                     "ipv4" | "v4" => true,
-                    // Routers say whether there is a server for it.
+                    // Router advertisements decide whether DHCPv6 is used.
                     "ipv6" | "v6" => false,
                     "both" => true,
                     _ => setting.boolean()?,
@@ -310,7 +312,7 @@ impl NetworkFile {
                 self.routes.push(StaticRoute::default_through(gateway));
             }
             "DNS" => setting.list(&mut self.dns, |word| {
-                // A port or a name for TLS may follow; neither is used here.
+                // The address may be followed by `%INTERFACE` or by `#NAME` for TLS. Both are ignored.
                 let bare = word.split(['#', '%']).next().unwrap_or_default().trim_matches(['[', ']']);
                 bare.parse().ok()
             })?,

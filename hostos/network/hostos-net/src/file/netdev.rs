@@ -84,7 +84,7 @@ impl NetDev {
         let mut device = Self::default();
         let mut warnings = Vec::new();
         let mut sections: Vec<_> = texts.iter().flat_map(|text| settings(text, &mut warnings)).collect();
-        // The kind decides which sections count.
+        // Read `[NetDev]` first, because its `Kind=` decides which other sections are valid.
         sections.sort_by_key(|section| section.name != "NetDev");
         let mut lines = BTreeMap::new();
         for section in &sections {
@@ -162,7 +162,8 @@ impl NetDev {
             ("NetDev", "Kind") => self.kind.clone_from(&setting.value),
             ("NetDev", "Name") => self.name = setting.link_name()?,
             ("NetDev", "MTUBytes") => self.mtu = Some(setting.mtu()?),
-            // No address is ever derived from the machine's id: a bond or bridge takes that of a port.
+            // `none` is the same as the default, because a MAC address is never derived from the machine ID. A bond or
+            // bridge takes a port's address.
             ("NetDev", "MACAddress") if setting.value == "none" => self.mac = None,
             ("NetDev", "MACAddress") => {
                 self.mac =
@@ -218,7 +219,7 @@ fn encode(value: Value, setting: &Setting) -> Result<Vec<u8>, String> {
         Value::Addresses => {
             let mut addresses: Vec<std::net::Ipv4Addr> = Vec::new();
             setting.list(&mut addresses, |word| word.parse().ok())?;
-            // Each is an attribute of 8 bytes, whose type the kernel ignores.
+            // Each address becomes a netlink attribute of 8 bytes. The kernel ignores the attribute's type.
             let header = [8u16.to_ne_bytes(), [0, 0]].concat();
             return Ok(addresses.iter().flat_map(|it| [header.as_slice(), &it.octets()].concat()).collect());
         }

@@ -101,7 +101,7 @@ pub(super) async fn run(plan: Plan, shared: Shared) {
 async fn manage(plan: &Plan, shared: &Shared) -> Result<(), NetworkError> {
     let Plan { link, file, .. } = plan;
     let links = Links::connect()?;
-    // Before the link is up, so that the first advertisement is heard.
+    // Listen before bringing the link up, so that the first router advertisement is not missed.
     let routers = if file.accept_ra == Some(false) { None } else { Listener::open(&link.name).ok() };
     let stored = if file.dhcp4 { shared.leases.load_grant(&link.name) } else { None };
     setup::prepare(&links, plan, stored.as_ref().map(|grant| grant.lease.address)).await?;
@@ -137,7 +137,7 @@ async fn manage(plan: &Plan, shared: &Shared) -> Result<(), NetworkError> {
 fn name_for_servers(dhcp: &DhcpSettings) -> Option<String> {
     let own = || {
         let name = nix::unistd::gethostname().ok()?.into_string().ok()?;
-        // What every machine is called before it has a name says nothing.
+        // Placeholder host names are not sent, because they do not identify the machine.
         (!["", "localhost", "(none)"].contains(&name.as_str()) && crate::is_name(&name)).then_some(name)
     };
     if dhcp.send_hostname { dhcp.hostname.clone().or_else(own) } else { None }
@@ -169,7 +169,8 @@ impl Task<'_> {
         self.query_ipv6().await;
         loop {
             tokio::select! {
-                // A packet is judged by the state of the link in which it arrived.
+                // Link events come first, so that a packet is handled with the state that the link had when the packet
+                // arrived.
                 biased;
                 event = events.next() => self.notice(event).await?,
                 packet = self.dhcp.receive() => self.step(Input::Dhcp(packet)).await,
@@ -182,7 +183,7 @@ impl Task<'_> {
 
     async fn notice(&mut self, event: Event) -> Result<(), NetworkError> {
         if matches!(event, Event::Link { is_up: false, .. } | Event::Lost) {
-            // It may be up again by now, without its routes.
+            // Treat the link as down first. Even if it is up again by now, it may have lost its routes.
             self.step(Input::Status(Status::default())).await;
         }
         if event != Event::Address {
@@ -246,7 +247,7 @@ impl Task<'_> {
                 }
             }
             Action::Remove(setting) => {
-                // A route may have gone with its address or its link.
+                // The kernel may already have removed a route along with its address or its link.
                 if let Err(error) = self.remove(&setting).await
                     && !error.is(libc::ESRCH)
                 {
@@ -262,7 +263,7 @@ impl Task<'_> {
             },
             Action::Dhcp(output) => self.perform_dhcp(output),
             Action::SendDhcp6(packet) => {
-                // A link cannot send while its own address is being probed; there is a next time.
+                // Sending fails during duplicate address detection. The client will retransmit the packet.
                 if let Err(error) = self.dhcp6.send(&self.link, &packet)
                     && error.kind() != std::io::ErrorKind::AddrNotAvailable
                 {
@@ -350,7 +351,7 @@ impl Task<'_> {
         let Self { links, link, plan, .. } = self;
         match setting {
             Setting::Address(address) => links.remove_address(link, address.prefix.address).await,
-            // The address is either removed too, or added again without a metric.
+            // There is nothing to undo here: a separate action removes the address, or adds it again without a metric.
             Setting::DoubtedNetwork(_) => Ok(()),
             Setting::DoubtedRoute(route) => {
                 links.remove_route(link, route, plan.metric() + DOUBTED_METRIC, RouteProtocol::Dhcp).await

@@ -143,7 +143,7 @@ impl Network {
     pub async fn start(configuration: &Configuration, places: &NetworkPaths) -> Result<Self, NetworkUpError> {
         let learned = Arc::new(Learned::new(places.clone()));
         let (sender, news) = mpsc::channel(64);
-        // Before the links are listed, so that none is missed.
+        // Subscribe to events before listing the links, so that no link is missed.
         let events = Arc::new(Events::of_cards().map_err(NetworkError::Netlink)?);
         let shared = Shared {
             learned: learned.clone(),
@@ -225,7 +225,8 @@ impl Network {
         let mut problem = None;
         while !self.hopes.is_empty() && self.online.is_none() {
             match timeout_at(end, self.news.recv()).await {
-                // Where a lease may still come, IPv6 alone is only better than nothing.
+                // If the link may still get a DHCPv4 lease, wait a little longer and keep the IPv6 address as a
+                // fallback.
                 Ok(Some(LinkEvent::Online(online)))
                     if online.address.is_ipv6() && self.leased.contains(&online.link) =>
                 {

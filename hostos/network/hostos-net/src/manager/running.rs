@@ -190,7 +190,7 @@ fn plan(configuration: &Configuration, devices: &[Device], device: &Device) -> O
         || device.kind == "dummy"
         || !stacking.vlans.is_empty() && !has_address(&file)
         || parent.is_some_and(|(parent, _)| parent.required && has_address(parent));
-    // Plans are compared, so they hold nothing that changes by itself.
+    // Plans are compared for changes, so leave out the carrier and the MAC address, which can change by themselves.
     let link = Link { carrier: false, mac: Vec::new(), ..device.link.clone() };
     Some(Plan {
         link,

@@ -23,10 +23,11 @@ pub(super) async fn prepare(
     let Plan { link, file, .. } = plan;
     set_parameter("ipv6", &link.name, "addr_gen_mode", if file.link_local { "0" } else { "1" });
     if let Some(accepts) = file.accept_ra {
-        // With 2, also when the machine forwards packets for its containers.
+        // The value 2 accepts router advertisements even when the machine forwards packets for its containers.
         set_parameter("ipv6", &link.name, "accept_ra", if accepts { "2" } else { "0" });
     }
-    // By default, the kernel takes no route but the default one from a router (RFC 4191).
+    // Accept more specific routes (RFC 4191). Without this setting, the kernel takes only the default route from a
+    // router.
     set_parameter("ipv6", &link.name, "accept_ra_rt_info_max_plen", "128");
     // A port was shaped before it became one.
     if plan.controller.is_none() && (file.mac.is_some() || file.mtu.is_some()) {

@@ -36,7 +36,7 @@ pub(super) async fn build(
     }
     for _ in 0..MAX_ROUNDS {
         builder.devices = links.devices().await?;
-        // A VLAN takes its parent's address, so the parent has its ports first.
+        // Add ports before VLANs: a VLAN inherits its parent's MAC address, which the parent may take from a port.
         if !builder.add_ports(may_join).await && !builder.add_vlans().await {
             break;
         }
@@ -124,7 +124,7 @@ impl Builder<'_> {
             let Some(controller) = self.controller_of(&port).map(|it| it.link.clone()) else { continue };
             let Some((file, stacking)) = configuration.declared(&port) else { continue };
             if port.controller != Some(controller.index) {
-                // Afterwards a bond decides both.
+                // Set the MAC address and MTU first, because a bond controls both once the port has joined it.
                 let result = self.links.reshape(&port.link, file.mac.as_deref(), file.mtu).await;
                 self.succeeded(result);
                 let result = self.links.set_controller(&port.link, Some(&controller)).await;

@@ -187,7 +187,7 @@ fn slow_an_unplugged_uplink_yields_its_routes_and_name_servers() {
         sh(&format!("ip -n lan link set port0 {cable}"));
         shows("ip route get 192.0.2.1 || true", &[card], &[]);
         shows("head -n 1 /run/resolv.conf", &[server], &[]);
-        // Its own network is never sought behind the other router.
+        // Even while card0 is unplugged, its subnet is not routed through the other card's router.
         shows("ip route get 10.1.0.9 || true", &["card0"], &[]);
         shows("ip route", &["via 10.1.0.1"], &[]);
     }

@@ -70,7 +70,7 @@ fn a_lease_is_taken_kept_over_a_reboot_and_over_a_servers_absence() {
         assert_eq!(option(&requests[0], 53), Some(&[1][..]), "it discovers first");
         assert_eq!(option(&requests[0], 12), Some(&b"our-name"[..]));
 
-        // A reboot: it requests what it had.
+        // After a reboot, the client requests its previous address.
         ip("addr flush dev veth0");
         neighbour.received.lock().expect("no panic").clear();
         up(dir.path(), DHCP, async |_| {}).expect("it comes up");

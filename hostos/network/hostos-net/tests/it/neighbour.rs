@@ -55,7 +55,7 @@ pub(crate) fn with_neighbour(test: impl FnOnce(&Neighbour) + Send + 'static) -> 
     }
     let neighbour = Neighbour::default();
     let theirs = neighbour.clone();
-    // Namespaces belong to threads: each end has one.
+    // A network namespace is a property of a thread, so each end of the veth pair gets its own thread.
     std::thread::spawn(move || {
         let _end = EndOnDrop { ended: theirs.ended.clone() };
         if unshare(CloneFlags::CLONE_NEWNET).is_err() {
@@ -142,7 +142,7 @@ impl Neighbour {
             }
             let seconds = if self.brief.load(Ordering::SeqCst) { 4 } else { 3600 };
             let answer = reply(&packet[..240], kind, seconds, more);
-            // A client that has an address gets its answer there.
+            // Reply by unicast if the client already has an address.
             let to: [u8; 4] = packet[12..16].try_into().expect("four bytes");
             let to =
                 Some(Ipv4Addr::from(to)).filter(|to| !to.is_unspecified()).unwrap_or(Ipv4Addr::BROADCAST);
@@ -204,7 +204,7 @@ fn advertise(managed: bool) {
         .and_then(|()| setsockopt(&fd, Ipv6MulticastHops, &255));
     if ready.is_ok() {
         let everyone = std::net::SocketAddrV6::new("ff02::1".parse().expect("an address"), 0, 0, 0);
-        // A link that is still being checked for doubles cannot send; there is a next time.
+        // Sending fails during duplicate address detection. The advertisement will be sent again.
         let _ = sendto(fd.as_raw_fd(), &message, &SockaddrIn6::from(everyone), MsgFlags::empty());
     }
 }

@@ -118,7 +118,7 @@ impl Client {
             return ours("ip=card0:dhcp ip=card1:dhcp");
         }
         assert!(test_kit::has("dhcpcd"));
-        // Without its hooks, which would write to /etc.
+        // `script /bin/true` disables dhcpcd's hooks, which would write to /etc.
         let config = "script /bin/true\nallowinterfaces card*\nclientid\nnoarp\nnodelay\nnoipv4ll\nnodev\n";
         fs::write("/run/dhcpcd.conf", config).expect("written");
         let daemon = Daemon::spawn(Command::new("dhcpcd").args(["-B", "-M", "-f", "/run/dhcpcd.conf"]))

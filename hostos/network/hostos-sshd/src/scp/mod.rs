@@ -102,7 +102,7 @@ impl<R: BufRead, W: Write> Peer<R, W> {
             0 => Ok(true),
             code => {
                 self.errors += 1;
-                // The client has shown the text itself.
+                // Discard the error message, because the client has already printed it.
                 self.line()?;
                 if code == 1 { Ok(false) } else { Err(io::Error::other("the client has given up")) }
             }

@@ -93,7 +93,7 @@ impl Sink {
         times: Option<FileTimes>,
     ) -> io::Result<()> {
         let is_new = fs::symlink_metadata(path).is_err();
-        // No other user reads a private file while it arrives.
+        // Set the mode at creation, so that other users cannot read a private file during the transfer.
         let opened = OpenOptions::new().write(true).create(true).mode(self.mode(entry) & 0o777).open(path);
         let mut file = match opened {
             Ok(file) => file,
@@ -129,7 +129,7 @@ impl Sink {
             return Err(io::ErrorKind::InvalidData.into());
         }
         let is_new = !path.exists();
-        // Its files are written before it gets a mode that may forbid that.
+        // A new directory gets its final mode only after its files are written, because that mode may forbid writing.
         let made =
             if is_new { DirBuilder::new().mode(0o700).create(path) } else { fs::read_dir(path).map(drop) };
         if let Err(error) = made {
@@ -144,7 +144,7 @@ impl Sink {
             done = done.and_then(|()| File::open(path)?.set_times(times));
         }
         if let Err(error) = done {
-            // The directory's end is answered already.
+            // The error goes to stderr, because the record that ends the directory has already been acknowledged.
             peer.errors += 1;
             eprintln!("scp: {}: {}", path.display(), reason(&error));
         }

@@ -65,7 +65,7 @@ fn programs_reach_the_clients_agent() {
     let socket = server.path("agent");
     let mut agent = Command::new("ssh-agent").arg("-D").arg("-a").arg(&socket).stdout(Stdio::piped()).spawn();
     let agent = agent.as_mut().expect("ssh-agent is there");
-    // It says where it listens once it does.
+    // ssh-agent prints its socket's path once it is listening.
     first_line(agent.stdout.as_mut().expect("it is piped"));
     let added =
         Command::new("ssh-add").arg("-q").arg(server.path("key")).env("SSH_AUTH_SOCK", &socket).status();

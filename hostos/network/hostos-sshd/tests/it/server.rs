@@ -59,7 +59,7 @@ impl Server {
                 line.split_once("address=127.0.0.1:").and_then(|(_, port)| port.trim().parse().ok())
             })
             .expect("the server says where it serves");
-        // What it says later is shown where a test fails.
+        // Forward the rest of the server's log, so that it is shown if a test fails.
         std::thread::spawn(move || lines.for_each(|line| println!("sshd: {line}")));
         let server = Self { process, port, dir };
         server.authorize("");

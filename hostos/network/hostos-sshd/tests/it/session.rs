@@ -9,7 +9,8 @@ use crate::server::{Server, output, stdout};
 #[test]
 fn a_slow_reader_gets_every_byte_of_a_program_that_has_ended() {
     let Some(server) = Server::start() else { return };
-    // The client does not read, so everything between the two fills up until dd waits. Then it is ended, and says what it wrote.
+    // The client does not read, so all buffers fill up and dd blocks. `timeout` then interrupts dd, which reports how
+    // many bytes it wrote.
     let text = "timeout -s INT 1 dd if=/dev/zero bs=4096 2>written; exit 7";
     let mut client = server.ssh(&[]).arg(text).stdout(Stdio::piped()).spawn().expect("ssh starts");
     let written = || {
@@ -22,7 +23,7 @@ fn a_slow_reader_gets_every_byte_of_a_program_that_has_ended() {
         assert!(Instant::now() < end, "dd does not end");
         std::thread::sleep(Duration::from_millis(20));
     }
-    // A server that gives up on the rest needs a moment for that.
+    // Give a faulty server time to discard the remaining output.
     std::thread::sleep(Duration::from_secs(1));
     let mut got = Vec::new();
     client.stdout.take().expect("it is piped").read_to_end(&mut got).expect("it goes on");
@@ -36,7 +37,7 @@ fn what_a_child_writes_after_its_parent_arrives_and_a_daemon_holds_nothing_up() 
     let late = stdout(server.ssh(&[]).arg("(sleep 1; echo late; echo error >&2) & echo early"));
     assert_eq!(late, "early\nlate\n");
     let began = Instant::now();
-    // It keeps the output open for longer than the test may take.
+    // The background `sleep` keeps the output open for longer than the test may take.
     let text = "sleep 300 & echo $!";
     let pid = stdout(server.ssh(&[]).arg(text));
     assert!(began.elapsed() < Duration::from_secs(50));
@@ -85,7 +86,7 @@ fn ended_sessions_do_not_count_against_the_limit_of_a_shared_connection() {
     let mut master = master.spawn().expect("ssh starts");
     master.stdout.as_mut().expect("it is piped").read_exact(&mut [0]).expect("it logs in");
     for _ in 0..12 {
-        // A client that is refused would otherwise connect by itself.
+        // `ProxyCommand=false` keeps ssh from opening its own connection if the shared connection refuses the session.
         assert_eq!(stdout(server.ssh(&["-o", &socket, "-o", "ProxyCommand=false"]).arg("echo ok")), "ok\n");
     }
     master.kill().expect("it runs");

@@ -23,7 +23,7 @@ impl Rights {
     /// Determines the permissions of the connection's peer.
     pub(super) fn of(stream: &UnixStream, groups: &[String]) -> Self {
         let Ok(peer) = getsockopt(stream, PeerCredentials) else { return Self::Read };
-        // A supervisor that an ordinary user runs for trying things out is that user's.
+        // An ordinary user who runs a supervisor for experiments has full control of it.
         if peer.uid() == 0 || peer.uid() == nix::unistd::getuid().as_raw() {
             return Self::Change;
         }

@@ -89,7 +89,8 @@ impl Reader {
         let all = files(&self.dir);
         let last_of_boot =
             all.iter().rfind(|(_, path)| open(path).is_some_and(|(_, boot)| boot == start.boot));
-        // Then the numbers are those that the cursor means, and no time has to be trusted.
+        // If the journal still has files from the cursor's boot, seek by file number, which does not rely on
+        // timestamps.
         if let Some((last, _)) = last_of_boot {
             if *last < start.file {
                 // A failed disk or a power cut has lost the cursor's file, and later boots reuse its number.
@@ -105,7 +106,7 @@ impl Reader {
     pub(crate) fn read(&mut self, filter: &Filter, mut visit: impl FnMut(Stored)) {
         let unread = self.unread();
         let mut visit = |stored: Stored| {
-            // Once a record is new, so are all behind it.
+            // Once the start cursor is reached, all later records are visited without comparing them to it.
             self.start.take_if(|start| !start.has_passed(&stored.cursor()));
             if self.start.is_none() {
                 visit(stored);

@@ -145,7 +145,8 @@ mod tests {
 
     #[test]
     fn the_size_follows_the_disk_and_the_settings() {
-        // The line, then MiB in all and available, whether they are memory, and the MiB of the journal.
+        // Each case has a settings line, the total and available MiB, whether the filesystem is in memory, and the
+        // journal's expected limit in MiB.
         for (line, total, available, in_memory, expected) in [
             ("", 2000, 1600, false, 200),
             ("", 900_000, 800_000, false, 4096),

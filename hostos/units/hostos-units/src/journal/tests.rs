@@ -143,7 +143,7 @@ fn behind(dir: &std::path::Path, cursor: &str) -> Vec<Stored> {
 fn a_cursor_loses_and_repeats_nothing_through_rotation_vacuum_and_a_clock_that_runs_back() {
     let dir = tempfile::tempdir().expect("temp dir");
     let mut writer = Writer::open(Some(dir.path()), 64 << 10);
-    // From before a reboot that emptied the journal.
+    // This cursor dates from before a reboot that emptied the journal.
     let mut cursor = Cursor { file: 7, offset: 99, boot: "0".repeat(32), realtime: 1 }.to_string();
     for round in 1..40 {
         let written: Vec<_> = (0..=round % 11).map(|at| entry(99 - round, &format!("{at:1000}"))).collect();

@@ -130,7 +130,7 @@ impl Writer {
         let used = all.iter().map(|(_, path)| size(path)).sum();
         let max = self.settings.size(Space::of(dir, used), self.default_max);
         self.file_max = LARGEST_FILE.min(max / 8);
-        // Room for the rest of the newest file.
+        // Reserve room for the newest file to grow to its full size.
         let mut total = used + self.file_max.saturating_sub(self.size);
         all.pop();
         for (_, path) in all {
@@ -155,7 +155,8 @@ impl Writer {
         if self.dirty
             && let Some(file) = &self.file
         {
-            // The kernel reports a failing disk. A line of ours would only ask for another sync.
+            // An error is not logged, because the log line would need another sync. The kernel reports a failing disk
+            // anyway.
             let _ = file.sync_data();
         }
         self.dirty = false;

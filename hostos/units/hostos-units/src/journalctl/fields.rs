@@ -18,7 +18,7 @@ impl<'a> Fields<'a> {
     /// empty `wanted` selects all fields.
     pub(super) fn of(stored: &'a Stored, host: &str, wanted: &[String]) -> Self {
         let entry = &stored.entry;
-        // What is said about a unit is not said by it.
+        // `UNIT` marks the supervisor's messages about a unit, and `_SYSTEMD_UNIT` marks the unit's own messages.
         let unit_key = if entry.transport == Transport::Supervisor { "UNIT" } else { "_SYSTEMD_UNIT" };
         let mut fields = vec![
             ("__CURSOR", stored.cursor().to_string()),

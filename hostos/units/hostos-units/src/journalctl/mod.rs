@@ -123,7 +123,7 @@ pub fn journalctl(args: &[OsString]) -> ExitCode {
         }
     };
     match call.run() {
-        // The reader may have seen enough.
+        // A broken pipe is not an error, because a reader such as `head` may exit early.
         Err(error) if error.kind() != std::io::ErrorKind::BrokenPipe => {
             let _ = writeln!(std::io::stderr(), "journalctl: {error}");
             ExitCode::FAILURE
@@ -286,7 +286,7 @@ impl Call {
 
     fn run(mut self) -> std::io::Result<()> {
         if self.version {
-            // Shippers choose their options by the second word.
+            // Log shippers read the second word as systemd's version, and choose their options accordingly.
             return writeln!(
                 std::io::stdout(),
                 "systemd 252 (compatible; rmachine {})",
@@ -336,7 +336,8 @@ impl Call {
                 let message = format!("No journal files were opened due to insufficient permissions; {hint}");
                 Err(std::io::Error::new(error.kind(), message))
             }
-            // A directory named on purpose that is not there is a mistake; a journal that has not begun is not.
+            // A directory that the user specified must exist. The default directory may be missing if nothing has been
+            // logged yet.
             Err(error) if self.dir != default_dir() => Err(std::io::Error::new(
                 error.kind(),
                 format!("could not open {}: {error}", self.dir.display()),
@@ -435,7 +436,7 @@ fn moment(text: &str, now: u64, zone: &Zone) -> Option<u64> {
         let at = calendar.parse::<Calendar>().ok()?.next_in(i64::try_from(after).ok()?, zone)?;
         u64::try_from(at).ok()
     };
-    // The first minute of a day, which is not midnight where daylight saving skips that.
+    // Finds the first minute of a day. That is not 00:00 if a daylight saving change skips midnight.
     let day_of = |time: u64| first(&zone.format("%Y-%m-%d *:*", time), 0);
     let half_a_day = 43_200_000_000;
     match text {
@@ -458,7 +459,8 @@ fn moment(text: &str, now: u64, zone: &Zone) -> Option<u64> {
     if let Some(ahead) = text.strip_prefix('+') {
         return Some(now.saturating_add(span(ahead)?));
     }
-    // A date alone is its midnight, a time alone is today's: what calendars need spelled out.
+    // Complete the text to a calendar expression. A date alone means the start of that day, and a time alone means that
+    // time today.
     match (text.contains('-'), text.contains(':')) {
         (true, true) if text.starts_with(|c: char| c.is_ascii_digit()) => {
             first(&text.replacen('T', " ", 1), 0)

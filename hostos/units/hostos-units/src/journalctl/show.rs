@@ -24,7 +24,7 @@ impl Call {
         }
         let starts_near_end = self.follow && !has_start && self.filter.since.is_none();
         let lines = if self.no_tail { None } else { self.lines.or(starts_near_end.then_some(10)) };
-        // Behind a cursor, a number of lines means the first ones.
+        // With a cursor, `-n` selects the first lines from the cursor on, instead of the last lines.
         let limit = match lines {
             Some(count) if has_start && !self.follow => count,
             _ => usize::MAX,

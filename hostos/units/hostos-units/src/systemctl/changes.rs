@@ -9,7 +9,7 @@ impl Call {
         let units = match subcommand {
             "force-reload" | "reload-or-try-restart" | "try-reload-or-restart" if !self.units.is_empty() => {
                 let states = self.states_of(&self.units)?.into_iter();
-                // One that does not exist is reported below.
+                // Units that do not exist stay in the list, so that they are reported below.
                 let concerned = states.filter(|it| !is_down(it) || it.load == "not-found");
                 concerned.map(|state| state.name).collect()
             }
@@ -41,7 +41,7 @@ impl Call {
         }
         let mut client = self.connect()?;
         let mut code = 0;
-        // One by one, so that one that is refused does not hold up the others.
+        // Each unit gets its own request, so that a refused unit does not hold up the others.
         for unit in units {
             let mode = if subcommand == "isolate" { JobMode::Isolate } else { self.mode };
             let request = JobRequest { units: vec![unit.clone()], mode, wait: !self.no_block };

@@ -184,7 +184,7 @@ impl Call {
                 out("\n");
             }
             if self.properties.is_empty() {
-                // Ansible takes the mere key for an error.
+                // Omit an empty `LoadError`, because Ansible treats the key's presence as an error.
                 for (key, value) in all.iter().filter(|(key, value)| *key != "LoadError" || !value.is_empty())
                 {
                     out(&format!("{key}={value}\n"));

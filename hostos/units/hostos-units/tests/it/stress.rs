@@ -43,8 +43,8 @@ fn ten_thousand_orphans_are_reaped() {
 #[test]
 fn a_fork_bomb_stays_inside_its_unit() {
     let Some(world) = World::ours("bomb") else { return };
-    // The limit of tasks needs a cgroup v2 with that controller; the limit of the user's processes works
-    // everywhere, so that this machine survives in any case.
+    // `TasksMax=` needs cgroup v2 with the pids controller. `LimitNPROC=` works everywhere, and protects the test
+    // machine in any case.
     world.write_unit(
         "bomb.service",
         "[Service]\nUser=nobody\nTasksMax=60\nLimitNPROC=60\nTimeoutStopSec=2\n\

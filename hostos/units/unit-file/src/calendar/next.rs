@@ -25,7 +25,8 @@ impl Calendar {
             clock = self.next_on_the_clock(clock)?;
             let times = zone.times_of(clock);
             if times.is_empty() {
-                // Zones change at whole minutes, so the rest of this one is skipped too.
+                // The time zone skips this local time. Offsets change at whole minutes, so skip the rest of this minute
+                // too.
                 clock += 60 * SECOND - 1 - clock.rem_euclid(60 * SECOND);
             } else if let Some(time) = times.into_iter().find(|time| *time > after) {
                 return Some(time);
@@ -104,7 +105,8 @@ impl Calendar {
         if !self.from_end {
             return first_match(&self.days, at.day).filter(|day| *day <= last);
         }
-        // The third last day has number three; a repetition runs on from there to the month's end.
+        // Convert days counted from the month's end (1 is the last day) to ordinary days. A repetition runs forwards,
+        // towards the month's end.
         let day = |from_end: i64| last + 1 - from_end;
         let turned = |part: &Part| match part.stop {
             Some(stop) => Part { start: day(stop), stop: Some(day(part.start)), repeat: part.repeat },

@@ -91,7 +91,7 @@ impl Reader<'_> {
             (start..=day).for_each(|day| calendar.weekdays |= 1 << day);
             let in_range = from.take().is_some();
             if self.rest.starts_with(['.', '-']) {
-                // A single dash is how ranges were written once.
+                // A single dash is the legacy syntax for a range.
                 let range = self.rest.strip_prefix("..").or_else(|| self.rest.strip_prefix('-'));
                 let second_end = if in_range { None } else { range };
                 self.rest = second_end.ok_or("a range of weekdays has two ends")?;
@@ -174,7 +174,7 @@ impl Reader<'_> {
     fn field(&mut self, seconds: bool) -> Result<Field, Reason> {
         if let Some(rest) = self.rest.strip_prefix('*') {
             self.rest = rest;
-            // Any second means every whole second.
+            // In the seconds field, `*` means every whole second.
             let every_second = Part { start: 0, stop: None, repeat: SECOND };
             return Ok(if seconds { vec![every_second] } else { vec![] });
         }
@@ -296,7 +296,7 @@ impl Calendar {
 
     /// Returns each field with its minimum and maximum value.
     fn fields(&mut self) -> [(&mut Field, i64, i64); 6] {
-        // Short months have no 29th day from their end.
+        // Days counted from the month's end are limited to 28, the length of the shortest month.
         let last_day = if self.from_end { 28 } else { 31 };
         [
             (&mut self.years, 1970, LAST_YEAR),

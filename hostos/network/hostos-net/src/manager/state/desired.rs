@@ -121,7 +121,7 @@ pub(super) fn only_if<T: Default>(is_used: bool, value: T) -> T {
 /// Returns a lease's routes. On-link routes come first, since the gateways of other routes may depend on them.
 fn routes_of(lease: &Lease) -> Vec<StaticRoute> {
     let source = Some(IpAddr::V4(lease.address));
-    // A gateway outside of the network is reached all the same: clouds hand out /32.
+    // A gateway outside the leased subnet is marked as on-link, because clouds hand out /32 addresses.
     let through = |gateway: Ipv4Addr| StaticRoute {
         source,
         on_link: !lease.is_near(gateway) || lease.prefix == 32,

@@ -248,7 +248,8 @@ impl LinkState {
     }
 
     fn observe(&mut self, status: Status, now: Instant, actions: &mut Vec<Action>) {
-        // A bond may change its address when it fails over. The clients keep their identity then.
+        // A new MAC address alone does not count as a change. A bond may change its address on failover, and the DHCP
+        // clients must keep their identity.
         self.status.mac.clone_from(&status.mac);
         if self.status == status {
             return;
@@ -274,7 +275,7 @@ impl LinkState {
                 if self.file.dhcp4 { Start::AwaitsLease { until: now + limit } } else { Start::Done };
             let has_address = self.file.dhcp4 || !self.file.addresses.is_empty();
             if !has_address && self.file.accept_ra == Some(false) {
-                // A link without any address is as online as it will be.
+                // A link that is configured without any address has nothing to wait for, so it counts as online.
                 let prefix = Prefix { address: Ipv4Addr::UNSPECIFIED.into(), bits: 0 };
                 actions.push(Action::Online { prefix, router: None });
             }
@@ -295,7 +296,7 @@ impl LinkState {
                     self.routers.doubt(now);
                 }
                 self.is_lease_doubted = false;
-                // A renewal repairs what was removed by hand.
+                // Each renewal applies the lease's settings again, in case they were removed by hand.
                 let leased = desired::leased(lease, &self.file.dhcp);
                 self.settled.retain(|setting| !leased.contains(setting));
                 Some(lease.address)
@@ -343,7 +344,8 @@ impl LinkState {
         let desired = desired::settings(&self.file, self.grant(), is_doubted, self.dhcp6.answer());
         let outdated: Vec<Setting> = self.owned.extract_if(.., |it| !desired.contains(it)).collect();
         if !outdated.is_empty() {
-            // An address takes its routes with it, and the later addresses of its network.
+            // Apply all settings again, because removing an address also removes its routes and its subnet's secondary
+            // addresses.
             self.settled.clear();
         }
         actions.extend(outdated.into_iter().rev().map(Action::Remove));

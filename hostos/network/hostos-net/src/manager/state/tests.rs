@@ -156,7 +156,8 @@ fn a_dhcp6_server_without_addresses_causes_no_flood() {
     client.want(Wanted::Addresses, start);
     for _ in 0..5 {
         let now = client.deadline().unwrap();
-        // The solicitation has the client's identifier and an empty group; an advertisement adds the server's.
+        // The solicitation has a client identifier and an IA_NA without addresses. Turn it into an advertisement by
+        // changing its type and adding a server identifier.
         let mut packet = client.poll(now).unwrap();
         packet[0] = dhcp6::message::Kind::Advertise as u8;
         packet.extend([0, 2, 0, 1, 7]);
