@@ -68,7 +68,8 @@ impl Board {
     fn next(&self, summary: Summary, rows: Vec<Row>, now: Millis) -> Self {
         let mut next = Self { summary, rows: BTreeMap::new(), events: self.events.clone() };
         next.summary.complete |= self.summary.complete;
-        // What is found at the start did not happen now.
+        // Rows that are found while the dashboard starts did not change just now, so they are not given the current
+        // time.
         let now = self.summary.complete.then_some(now);
         for mut row in rows {
             let old = self.rows.get(&row.id);

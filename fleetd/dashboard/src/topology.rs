@@ -98,7 +98,7 @@ impl Cluster {
         let index = self.find_member().await?;
         let response = self.fleet[index].call_fleet(request).await;
         if !response.as_ref().is_ok_and(|it| !it.status().is_server_error()) {
-            // It may be cut off from the others.
+            // This member may be cut off from the others, so prefer the next member from now on.
             self.preferred.store(index + 1, Ordering::Relaxed);
         }
         response

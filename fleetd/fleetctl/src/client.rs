@@ -40,7 +40,7 @@ pub(crate) fn from_flags(global: &Global) -> Result<Client, CliError> {
         CliError::Usage(format!("--request-timeout {} is not a valid duration", global.request_timeout))
     })?;
     refuse_etcd(global)?;
-    // An ssh connection is part of each request.
+    // With a tunnel, each request also needs time to open an ssh connection.
     let more = if global.tunnel.is_some() { global.ssh_timeout } else { 0.0 };
     let limit = limit + Duration::try_from_secs_f64(more).unwrap_or_default();
     let (transport, shown) = match &global.tunnel {
@@ -107,7 +107,7 @@ fn transport_of(global: &Global) -> Result<Transport, CliError> {
     let socket =
         ["unix://", "file://"].into_iter().find_map(|scheme| Some((scheme, endpoint.strip_prefix(scheme)?)));
     if let Some((scheme, path)) = socket {
-        // Who forgets the third slash means a path, and names a host.
+        // If the user forgets the third slash, the first component of the intended path becomes a host name.
         let host = path.split('/').next().unwrap_or_default();
         if !host.is_empty() {
             let scheme = scheme.trim_end_matches("://");

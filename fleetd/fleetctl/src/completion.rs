@@ -25,7 +25,7 @@ fn names(position: &Position<'_>) -> Option<Vec<Candidate>> {
     if !is_unit && position.argument != "machine" {
         return None;
     }
-    // Where fleetd is, the environment or the flags so far say.
+    // fleetd's endpoint comes from the environment or from the flags typed so far.
     let flags = position
         .flags
         .iter()
@@ -37,7 +37,7 @@ fn names(position: &Position<'_>) -> Option<Vec<Candidate>> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().ok()?;
     let found = runtime
         .block_on(async { if is_unit { units(&client, position).await } else { machines(&client).await } });
-    // What starts units takes their files too.
+    // Commands that start units also accept unit files, which the shell offers because of the argument's value hint.
     found.filter(|found| !found.is_empty())
 }
 

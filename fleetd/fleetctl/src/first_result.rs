@@ -61,7 +61,7 @@ impl Awaited {
     /// Polls a unit whose start was requested.
     pub(crate) async fn poll(&mut self, client: &Client) -> Result<Verdict, CliError> {
         let why = client.why(&self.name).await?;
-        // An older fleetd does not report; then, as in fleet, there is no more to know.
+        // An older fleetd sends no reports. As in fleet, the start then counts as successful.
         let Some(reports) = why.reports else { return Ok(Verdict::Well) };
         let report = reports.into_iter().find(|report| report.machine_id == why.machine_id);
         let Some(report) = report.filter(|report| report.hash == self.hash) else {

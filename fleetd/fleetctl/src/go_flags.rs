@@ -8,7 +8,7 @@ use clap::{Arg, Command};
 /// Translates the arguments to clap's syntax. A remote command (`ssh MACHINE ls -la`) and everything after `--` stay
 /// unchanged.
 pub(crate) fn translated(args: Vec<OsString>, mut root: Command) -> Vec<OsString> {
-    // Only a built command knows its global flags everywhere.
+    // clap propagates global flags to subcommands only when the command is built.
     root.build();
     let mut command = &root;
     let mut args = args.into_iter().peekable();
@@ -35,7 +35,7 @@ pub(crate) fn translated(args: Vec<OsString>, mut root: Command) -> Vec<OsString
             match value.map(parse_bool) {
                 None | Some(Some(true)) => translated.push(long.into()),
                 Some(Some(false)) => {}
-                // clap says what is wrong with it.
+                // Pass the invalid value on, so that clap reports it.
                 Some(None) => translated.push(format!("{long}={}", value.unwrap_or_default()).into()),
             }
         } else if let Some(value) = value {

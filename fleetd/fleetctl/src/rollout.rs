@@ -25,7 +25,8 @@ pub(crate) enum Runner {
 impl Runner {
     pub(crate) async fn begin(client: &Client, name: &UnitName, update: &Update) -> Result<Self, CliError> {
         match client.begin_rollout(name.as_str(), update).await {
-            // An older manager forbids a worker what it does not know. A real refusal comes again below.
+            // Fall back to running the rollout here. This includes 403, which an older manager returns when a worker
+            // requests an unknown route. If access is really denied, the requests below fail too.
             Err(Error::Api { code: 403..=405, .. }) => {}
             outcome => return Ok(Self::Cluster(outcome?)),
         }

@@ -50,7 +50,7 @@ pub(crate) fn through_ssh(
 /// Options for every call of `ssh`.
 pub(crate) fn ssh_options(global: &Global) -> Vec<String> {
     let mut words = vec!["-o".to_owned(), format!("ConnectTimeout={}", global.ssh_timeout.ceil().max(1.0))];
-    // As fleetctl: a person is asked about a host that is not known, a script is refused.
+    // As in the original fleetctl, an unknown host causes a prompt in interactive use, and is refused in a script.
     let checking = if global.strict_host_key_checking { "ask" } else { "no" };
     words.extend(["-o".to_owned(), format!("StrictHostKeyChecking={checking}")]);
     let known = global.known_hosts_file.as_deref().unwrap_or("~/.fleetctl/known_hosts ~/.ssh/known_hosts");

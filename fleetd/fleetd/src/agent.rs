@@ -148,14 +148,15 @@ impl<M: UnitManager> Agent<M> {
             crashes: Crashes::default(),
         };
         loop {
-            // Without a lease the store may not answer, or may not let this machine in any more.
+            // Without a lease, either the store is not answering or this machine has been removed. Check for a removal.
             if self.lease.borrow().is_none() && self.was_removed().await {
                 session.desired.removed = true;
             }
             self.follow_manager().await;
             let convergence = self.converge(&mut session.desired, &mut leaving).await?;
             if convergence.started {
-                // Most are up soon: one write reports it, instead of one for each step.
+                // Most units start quickly. After a short wait, one write reports the result instead of one write per
+                // transition.
                 tokio::time::sleep(DEBOUNCE).await;
             }
             self.publish(&mut session).await?;
@@ -222,7 +223,7 @@ impl<M: UnitManager> Agent<M> {
         let mut starts = Vec::new();
         for task in tasks {
             match task {
-                // Unless its load has failed: nothing would ever stop it.
+                // Do not start a unit that failed to load. It is not in the ledger, so nothing would ever stop it.
                 Task::Start(name) => starts.extend(self.ledger.units().contains_key(&name).then_some(name)),
                 task => self.carry_out(&task, 0, &contents).await,
             }
@@ -278,7 +279,7 @@ impl<M: UnitManager> Agent<M> {
         let target = |it: &Assignment| fleet_agent::Desired { hash: it.options.hash(), target: it.target };
         let assigned = self.assigned(desired).into_iter().map(|(name, it)| (name, target(it))).collect();
         let mut tasks = plan(&assigned, self.ledger.units());
-        // A start would bring back what it depends on, which may be stopping.
+        // Resume units only if no stop is planned. Starting a unit also starts its dependencies, which may be stopping.
         if !tasks.iter().any(|task| matches!(task, Task::Stop(_) | Task::Unload(_))) {
             tasks.extend(self.ledger.resumable().cloned().map(Task::Start));
         }
@@ -293,7 +294,8 @@ impl<M: UnitManager> Agent<M> {
         let mut assigned: BTreeMap<UnitName, &Assignment> =
             desired.scheduled.iter().map(|(name, it)| (name.clone(), it)).collect();
         let is_manager = self.record.borrow().signs;
-        // After a promotion, the scheduler needs a moment to move them.
+        // Confined units must not run on a manager, but after a promotion the scheduler needs a moment to move them
+        // away.
         assigned.retain(|_, it| !(is_manager && it.options.is_confined()));
         // Nothing else is decided here: it is done each time that anything changes.
         if desired.global.is_empty() {
@@ -349,7 +351,8 @@ impl<M: UnitManager> Agent<M> {
                 self.note_launched(name, false)?;
             }
             Task::Start(name) => {
-                // One that resumes may be only loaded. It returns if a launched unit still wants it.
+                // A unit that is being resumed may have the target state `loaded`. Such a unit is started only if a
+                // launched unit still pulls it in.
                 let is_launched =
                     |name: &UnitName| contents.get(name).is_some_and(|it| it.target == TargetState::Launched);
                 let pulling = || Dependents::pulling(contents.iter().map(|(name, it)| (name, &it.options)));
@@ -360,7 +363,7 @@ impl<M: UnitManager> Agent<M> {
                 }
                 match self.manager.start(name, fence).await {
                     Ok(()) => {}
-                    // It was started; that it cannot shows in its state.
+                    // A refused start still counts as done. The failure shows in the unit's state.
                     Err(ManagerError::Refused(reason)) => {
                         tracing::warn!(unit = %name, %reason, "unit does not start");
                     }
@@ -384,7 +387,8 @@ impl<M: UnitManager> Agent<M> {
     /// Loads a unit, even if its `[Install]` section is rejected.
     async fn load(&mut self, name: &UnitName, options: &UnitOptions) -> Result<(), ManagerError> {
         let mut options = options.clone();
-        // To the manager, fleet's stops are manual: a unit that refused them would run twice after a move.
+        // The unit manager treats fleet's stops as manual. A unit that refused them would run on two machines after a
+        // move.
         options.0.retain(|option| option.section != "Unit" || option.name != "RefuseManualStop");
         let outcome = self.manager.load(name, &options.to_text()).await;
         if let Err(ManagerError::Refused(reason)) = &outcome

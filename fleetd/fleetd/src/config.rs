@@ -240,7 +240,8 @@ impl Config {
                 .split_once('=')
                 .ok_or_else(|| ConfigError::Syntax { origin: origin.clone(), text: line.to_owned() })?;
             if let Err(reason) = self.assign(key.trim(), value) {
-                // As fleet does: an old daemon lives with a newer one's file.
+                // As in fleet, an unknown key is not an error, so that an old daemon can use the file of a newer
+                // release.
                 if ALL_KEYS.contains(&key.trim()) {
                     return Err(ConfigError::Value { origin, reason });
                 }

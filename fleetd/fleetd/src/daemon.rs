@@ -131,7 +131,8 @@ async fn start_session(
         if let Some(tls) = store_tls(config)? {
             session.tasks.spawn(follower.find_stores(&node, tls));
         }
-        // Not behind the check of the format, so that a manager lists its backups while the store is down.
+        // This task does not wait for the check of the store's format, so that a manager can list its backups while the
+        // store is down.
         session.agents.spawn(crate::backups::keep(api.clone()));
         // Stops with the agents: a machine that leaves must not follow its own removal.
         session.agents.spawn(follower.run(node, role_changed));

@@ -4,7 +4,7 @@
 //! The daemon's parts share only the store. Each part reads what it needs from [`fleet_registry`] and keeps going when
 //! the store does not answer. An outage of the store stops no unit.
 
-// Proving the nested futures of swarm mode `Send` takes more than the default.
+// The default limit is too low for the compiler to prove that the nested futures of swarm mode are `Send`.
 #![recursion_limit = "256"]
 
 mod access;

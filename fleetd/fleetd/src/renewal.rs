@@ -75,7 +75,8 @@ pub(crate) async fn note(api: &Api, certificate: &CertificateDer<'_>) -> Result<
 /// Makes this machine's certificate known to the cluster.
 pub(crate) async fn register(api: &Api, identity: &Identity) -> Result<()> {
     if api.signer().is_worker() {
-        // The store does not take it from a worker. A manager notes the certificate of each machine that calls.
+        // A worker may not write its certificate to the store. It calls a manager instead, which records the
+        // certificate of each machine that calls.
         return api.call_manager().await;
     }
     note(api, &identity.load()?.0[0]).await

@@ -28,7 +28,7 @@ pub(crate) fn file_of(config: &Config) -> Option<PathBuf> {
 /// Rewrites the revocation list in `file` whenever the set of revoked certificates changes, until cancelled.
 pub(crate) async fn keep(registry: Registry, api: Api, file: PathBuf) {
     loop {
-        // Only a manager can sign it, or read the serial numbers.
+        // Only a manager can sign the list or read the serial numbers.
         api.until_signer(Signer::signs).await;
         if let Err(error) = follow(&registry, &api, &file).await {
             tracing::debug!(error = %format!("{error:#}"), "revocations are not known; trying again");
@@ -45,7 +45,8 @@ async fn follow(registry: &Registry, api: &Api, file: &Path) -> Result<()> {
     let mut users = api.access.users.subscribe();
     loop {
         let (mut serials, number) = serials(registry).await?;
-        // A restore can take these out of the registry's list, but not out of this machine's.
+        // A restore can drop the serial numbers of removed users from the registry's list, but not from this machine's
+        // copy.
         serials.extend(users.borrow_and_update().removed.iter().cloned());
         serials.sort();
         serials.dedup();

@@ -64,9 +64,10 @@ async fn campaign(
     metrics: Arc<Metrics>,
     control: Option<Control>,
 ) {
-    // After an outage of the store, machines may not have come back yet: that is no reason to move
-    // their units. An outage that costs a machine its lease costs the shorter lead first, or the wait
-    // for it; and a daemon that has just begun may have been part of the outage.
+    // After an outage of the store, machines need time to register again, and their units must not be moved meanwhile.
+    // An outage that expires a machine's lease is noticed here, because it first ends the shorter leadership lease or
+    // the wait for leadership. The daemon's start also counts as trouble, since the daemon may have been part of an
+    // outage.
     let mut troubled = Instant::now();
     let mut ttl = LEAD_TTL;
     loop {

@@ -76,13 +76,13 @@ async fn stop_all(units: &mut Units, ledger: &mut Ledger) -> anyhow::Result<()> 
     let mut names: Vec<UnitName> = ledger.units().keys().cloned().collect();
     ledger.sort_for_start(&mut names);
     for name in names.iter().rev() {
-        // If this process ends before the unit is unloaded, the next daemon must not take it for running.
+        // If this process ends before the unit is unloaded, the next daemon must not assume that the unit is running.
         if ledger.units()[name].launched
             && let Err(error) = ledger.interrupt(name, None)
         {
             tracing::warn!(unit = %name, %error, "the next daemon may leave the unit stopped");
         }
-        // A machine that is switched off stops them by itself, and refuses.
+        // Errors are ignored: a machine that is shutting down refuses the request, and stops the units itself.
         let _ = units.stop(name).await;
     }
     let is_down = |it: &UnitStatus| ["inactive", "failed"].contains(&it.active.as_str());

@@ -16,7 +16,7 @@ impl Units {
         let hostos = match config.unit_manager {
             UnitManagerKind::Hostos => true,
             UnitManagerKind::Systemd => false,
-            // Where systemd is the first process, no supervisor of ours is.
+            // A host that was booted with systemd does not normally run our supervisor.
             UnitManagerKind::Auto => config.units_socket.exists() || !booted_with_systemd(),
         };
         if hostos {

@@ -119,7 +119,8 @@ impl View {
             Ok(placement) => {
                 self.cluster.set_unit(UnitSpec { name: name.clone(), placement, target: unit.target });
             }
-            // The API rejects it; one that was written to the store directly is never scheduled.
+            // The API rejects a unit with invalid placement options. If such a unit was written directly to the store,
+            // it is never scheduled.
             Err(error) => {
                 tracing::warn!(unit = %name, %error, "unit cannot be placed");
                 self.cluster.remove_unit(&name);
@@ -210,7 +211,8 @@ impl View {
         let from = is.map(|(machine, _)| machine.clone());
         let to = to.map(|(machine, assignment)| {
             let before = match is {
-                // Wherever it comes from, it may not have started yet.
+                // The unit stays on its machine. Keep `from`, because the unit may still be waiting for its previous
+                // machine to stop it.
                 Some((on, says)) if *on == machine => says.from.clone(),
                 _ => from.clone().filter(|from| self.records.contains_key(from)),
             };
@@ -252,7 +254,7 @@ mod tests {
         let (machine, assignment) = moves[0].to.clone().expect("it was placed");
         view.apply(Change::Schedule(machine, name("a.service"), Some(assignment)));
         assert_eq!(view.moves(), []);
-        // Another target state is passed to the machine.
+        // A change of the target state is passed to the machine.
         view.apply(Change::Unit(name("a.service"), Some(unit(PLAIN, TargetState::Loaded))));
         let moves = view.moves();
         assert_eq!(moves[0].from.as_deref(), Some("m1"));
@@ -273,13 +275,13 @@ mod tests {
         view.apply(Change::Drain("m1".into(), true));
         let (to, assignment) = view.moves()[0].to.clone().expect("it moves");
         assert_eq!((to.as_str(), assignment.from.as_deref()), ("m2", Some("m1")));
-        // It is not passed on twice, and another target state keeps it.
+        // The move is not repeated, and a change of the target state keeps `from`.
         view.apply(Change::Schedule(to, name("a.service"), Some(assignment)));
         assert_eq!(view.moves(), []);
         view.apply(Change::Unit(name("a.service"), Some(unit(PLAIN, TargetState::Loaded))));
         let again = view.moves()[0].to.clone().expect("it stays");
         assert_eq!(again.1.from.as_deref(), Some("m1"));
-        // A machine that is lost has nothing to let go of.
+        // A unit that moves off a lost machine does not wait for that machine to stop it.
         view.apply(Change::Drain("m1".into(), false));
         view.apply(Change::Machine("m2".into(), None));
         let back = view.moves()[0].to.clone().expect("it moves");

@@ -115,7 +115,7 @@ impl Collector {
             {
                 let status = tokio::task::spawn_blocking(move || probe()).await.unwrap_or_default();
                 self.report_engine(&id, EngineChange::Probed(status)).await;
-                // A probe may be a request to a cloud, which limits their rate.
+                // Back off, because a probe may be a request to a cloud's rate-limited API.
                 next_probe = Instant::now() + (lost.elapsed() / 4).min(Duration::from_secs(30));
             }
             sleep(RETRY_DELAY).await;

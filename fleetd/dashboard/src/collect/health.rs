@@ -32,7 +32,7 @@ impl Collector {
                 due.retain(|id| !problems.contains_key(id));
                 relayed.retain(|id, _| due.contains(id));
             }
-            // To pass a request on, fleetd reads the store.
+            // fleetd reads the store for each request that it relays, so relay nothing while the store is slow.
             let count = if cluster.load.is_prompt() { MAX_RELAYED } else { 0 };
             let round = due.split_off(due.len().saturating_sub(count));
             relayed

@@ -80,7 +80,7 @@ pub(super) async fn list(store: &Client, uri: &Uri) -> Result<Reply> {
             if pair.key < from {
                 continue;
             }
-            // A leading slash is no level of its own.
+            // A leading slash does not count as a directory level.
             let slash = (prefix.len().max(1)..pair.key.len()).find(|&index| pair.key[index] == b'/');
             let key = slash.map_or(&pair.key[..], |index| &pair.key[..=index]);
             page.entries.push(Entry {

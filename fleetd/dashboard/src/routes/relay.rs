@@ -24,7 +24,7 @@ pub(super) async fn to_engine(
 ) -> Result<Reply> {
     let engine =
         machine.engine.as_ref().ok_or_else(|| Error::NotFound(format!("the engine of {}", machine.name)))?;
-    // An engine decodes `%2F`, which would make another route of an id.
+    // The engine decodes `%2F` to a slash, so an id that contains it could select a different route.
     if !segments.iter().all(|it| it.bytes().all(|byte| byte.is_ascii_alphanumeric())) {
         return Err(NOT_RELAYED);
     }
@@ -44,7 +44,7 @@ pub(super) async fn to_engine(
             request.set_json(read_body(body, MAX_REQUEST).await?);
             request
         }
-        // Without the query, so that neither a running container nor a volume is removed.
+        // The query is dropped, so that the request can remove neither a running container nor a volume.
         ("DELETE", ["containers", _]) => bare,
         _ => return Err(NOT_RELAYED),
     };
@@ -86,7 +86,8 @@ pub(super) async fn console(machine: &Machine) -> Result<Reply> {
     Ok(reply::stream(|browser| async move {
         let mut position = file.metadata().await.ok()?.len().saturating_sub(CONSOLE_TAIL);
         file.seek(SeekFrom::Start(position)).await.ok()?;
-        // A start begins the file anew; the page then connects again.
+        // The file is rewritten from the beginning when the machine starts. The stream then ends, and the page
+        // reconnects.
         while tokio::fs::metadata(&path).await.ok()?.len() >= position {
             let mut chunk = Vec::new();
             position += (&mut file).take(CONSOLE_TAIL).read_to_end(&mut chunk).await.ok()? as u64;

@@ -24,7 +24,7 @@ pub(super) fn resolve(rows: &mut [Row]) {
     for (row, (causes, is_curable)) in rows.iter_mut().zip(resolved) {
         row.causes = causes.into_iter().collect();
         if row.kind == Kind::Store && is_curable {
-            // `cluster recover` is for machines that will not come back.
+            // Do not suggest `cluster recover`, which is for machines that will not come back.
             row.status.next = store::FROZEN.into();
         }
     }

@@ -72,11 +72,11 @@ fn row(machine: &str, container: &Container, unit: Option<&str>) -> Row {
     if owner.is_some() {
         status.cure = None;
         if ["exited", "created"].contains(&state.status.as_str()) {
-            // Its owner replaces it, and is what needs attention if that fails.
+            // The owning service or unit replaces the container. If that fails, it is the owner that needs attention.
             status = Status { health: Health::Idle, ..status.next("") };
         }
     }
-    // A cloned machine has the ids of its original.
+    // The row's id includes the machine, because a cloned machine has the same container ids as the original.
     let row = Row::new(Kind::Container, &format!("{machine}/{id}"), name.trim_start_matches('/'), status);
     Row { causes: Vec::from_iter(owner.clone()), parent: owner.clone().or(project), ..row }
         .with_trait("managed", owner.is_some())

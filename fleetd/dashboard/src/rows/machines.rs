@@ -60,7 +60,7 @@ pub(super) fn members(observed: &Observed) -> impl Iterator<Item = &String> {
 /// Returns the problem that a machine reports through its fleetd, engine or swarm node. Such a report is more useful
 /// than the state "lost", because it names the cause rather than the effect.
 fn reported(observed: &Observed, id: &str, outage: bool) -> Option<Status> {
-    // The rows of the store say what is wrong with that.
+    // Problems with the store are skipped, because the store's own rows show them.
     let is_own = |it: &&Problem| it.kind != "store" && !(outage && it.kind == "lag");
     if let Some(problem) = observed.problems.get(id).into_iter().flatten().find(is_own) {
         let state = match problem.kind.as_str() {
@@ -144,7 +144,7 @@ fn absence(observed: &Observed, id: &str, is_member: bool, outage: bool) -> Opti
 }
 
 fn condition(observed: &Observed, id: &str) -> Status {
-    // For a member, the row of the store says this.
+    // For a member of the cluster, the store's row already shows this failure.
     if observed.engines.get(id).is_some_and(|it| it.swarm_failed == Some(true))
         && !observed.fleet.is_registered(id)
     {

@@ -17,7 +17,7 @@ pub(super) fn rows(observed: &Observed) -> Vec<Row> {
     let is_live = |engine: &Engine| engine.error.is_none() && engine.swarm_failed == Some(false);
     let mut managers: Vec<_> =
         observed.engines.iter().filter_map(|(id, it)| Some((id, it, it.swarm.as_ref()?))).collect();
-    // Of each swarm, the manager that answers and has the newest state.
+    // Keep one manager per swarm. Prefer a manager that answers, and then the one with the newest state.
     managers.sort_by_key(|&(_, engine, swarm)| (&swarm.id, !is_live(engine), -engine.swarm_changed));
     managers.dedup_by_key(|&mut (_, _, swarm)| &swarm.id);
     let mut rows = Vec::new();

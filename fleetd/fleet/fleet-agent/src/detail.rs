@@ -81,7 +81,7 @@ impl End {
                     unit_file::signal_name(signal)
                 );
             }
-            // Another command failed; only one that lacks its program is known from here.
+            // A command other than the main one failed. It can be identified here only if its program is missing.
             None | Some(MainEnd::Exited(_)) => ("ExecStartPre", 0),
         };
         let programs = programs(text, key);

@@ -127,7 +127,8 @@ impl UnitManager for HostosManager {
             Method::Remove { unit: name.to_string() },
             Method::ResetFailed { units: vec![name.to_string()] },
         ] {
-            // A unit without links, without a file or without a failure is what is wanted.
+            // Refusals are ignored: a unit with no links, no file or no failure to reset is already in the desired
+            // state.
             if let Err(error) = self.request(method, ANSWER_LIMIT).await
                 && !matches!(error, ManagerError::Refused(_))
             {
@@ -138,7 +139,7 @@ impl UnitManager for HostosManager {
     }
 
     async fn start(&mut self, name: &UnitName, _fence: i64) -> Result<(), ManagerError> {
-        // A crash loop, also that of a dependency, may have used up its start limit.
+        // A crash loop of the unit or of a dependency may have used up the unit's start limit.
         match self.request(Method::ResetFailed { units: vec![name.to_string()] }, ANSWER_LIMIT).await {
             Ok(_) | Err(ManagerError::Refused(_)) => {}
             Err(error) => return Err(error),
@@ -196,7 +197,7 @@ impl UnitManager for HostosManager {
             _ => Some(MainEnd::Killed(state.exit_status)),
         };
         let end = End { result: state.result, main };
-        // The text is needed for programs that are missing only.
+        // The unit's text is needed only to identify a missing program.
         let needs_text = end.result == "exit-code";
         let text = if needs_text { self.text(name).await? } else { String::new() };
         Ok(Detail { since, reason: end.reason(&text, &program_exists) })

@@ -18,7 +18,7 @@ pub use manager::{ManagerError, UnitManager, UnitStatus};
 pub use plan::{Desired, Loaded, Task, plan};
 pub use systemd::SystemdManager;
 
-// Names of earlier releases.
+// Aliases for the names that earlier releases used.
 #[deprecated = "use `Desired`"]
 #[doc(hidden)]
 pub type Wished = Desired;

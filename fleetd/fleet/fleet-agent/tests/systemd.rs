@@ -125,7 +125,7 @@ impl Systemd {
 
 impl Drop for Systemd {
     fn drop(&mut self) {
-        // The first process of the namespace takes all others with it.
+        // Killing PID 1 of the namespace kills all other processes in it.
         let _ = Command::new("kill").args(["-9", self.inside.get(2).map_or("", String::as_str)]).status();
         let _ = self.child.kill();
         let _ = self.child.wait();
@@ -171,7 +171,7 @@ fn with_systemd<F: Future<Output = ()>>(test: &str, story: impl FnOnce(PathBuf) 
     }
     let Some(systemd) = Systemd::start() else { return };
     let units = systemd.dir.path().join("units");
-    // Wherever this program lies, inside it may be hidden.
+    // Copy the test binary, because its original path may be hidden inside the namespaces.
     let program = units.join("test");
     std::fs::copy(std::env::current_exe().expect("its own path"), &program).expect("copies");
     let output = Command::new("nsenter")
@@ -208,7 +208,7 @@ fn units_are_run_by_a_real_systemd_over_the_message_bus() {
     }
     with_systemd("units_are_run_by_a_real_systemd_over_the_message_bus", async |units| {
         let new = || SystemdManager::on_bus(&units, std::path::Path::new("/run/dbus/system_bus_socket"));
-        // systemd comes to the bus in its own time.
+        // systemd takes a while to connect to the bus.
         WAIT.until_async("systemd is on the bus", async || {
             new().states(&[name("a.service")]).await.map(drop)
         })
@@ -294,7 +294,8 @@ async fn begins_anew(units: PathBuf) {
     manager.changed().await.expect("the first call returns at once");
     let anew = Command::new("systemctl").arg("daemon-reexec").status();
     assert!(anew.expect("systemctl runs").success());
-    // It hangs up; a listener is notified of that, or of a change before that, and listens again.
+    // systemd closes the connection. The listener gets an error, possibly after some changes, and then subscribes
+    // again.
     let began = Instant::now();
     while tokio::time::timeout(LIMIT, manager.changed()).await.expect("in time").is_ok() {
         assert!(began.elapsed() < LIMIT, "systemd did not hang up");

@@ -101,7 +101,7 @@ mod tests {
         assert_eq!(PageToken::decode("ZAAAAA==", 100), Err(PageTokenError::PageZero));
         let error = PageTokenError::Limit { expected: 50, found: 100 };
         assert_eq!(PageToken::decode("ZAACAA==", 50), Err(error));
-        // fleet's own cases.
+        // These cases come from fleet's own tests.
         assert_eq!(PageToken { limit: 12482, page: 0 }.encode(), "wjAAAA==");
         assert_eq!(PageToken { limit: 19, page: 11852 }.encode(), "EwBMLg==");
         assert_eq!(PageToken::decode("LQAJAA==", 45), Ok(PageToken { limit: 45, page: 9 }));

@@ -27,7 +27,7 @@ impl Events {
         let is_first = self.records.is_none();
         let known = self.records.get_or_insert_default();
         let mut events = Vec::new();
-        // What a new snapshot lacks was deleted meanwhile.
+        // A known key that is missing from a new snapshot has been deleted.
         let is_gone = |key: &&String| batch.is_snapshot && !batch.entries.iter().any(|it| it.key == **key);
         let deletion = |key: &String| Entry { key: key.clone(), value: None, revision: batch.revision };
         let deletions: Vec<Entry> = known.keys().filter(is_gone).map(deletion).collect();

@@ -43,7 +43,7 @@ pub async fn run(
         let now = start.elapsed();
         let orphans = state.refresh(control.and_then(Control::autoscaled));
         if !orphans.is_empty() || state.jobs.values().any(|job| job.due <= now) {
-            // The scheduler logs outages of the store.
+            // Errors are not logged here, because the scheduler logs outages of the store.
             match leadership(registry, machine).await {
                 Ok(Some((fence, snapshot))) => {
                     state.act(&Round { registry, control, machines, snapshot, fence, now }, &orphans).await;

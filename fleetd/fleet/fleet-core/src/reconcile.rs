@@ -68,14 +68,14 @@ impl fmt::Display for Reason {
 pub fn reconcile(cluster: &mut Cluster) -> Vec<Action> {
     let mut actions = Vec::new();
     let mut waiting = Vec::new();
-    // Those that must leave go first, so that those that come see the room they leave.
+    // Unschedule units first, so that the capacity they free is available when units are placed.
     for name in cluster.dirty.clone() {
         if let Some((machine, reason)) = must_leave(cluster, &name) {
             leave(cluster, &name, machine, reason, &mut actions);
         }
     }
-    // A unit that is placed wakes its followers, one that is kicked out is dirty again. A unit is
-    // decided twice at most: a peer that came after it may help it, nothing else can.
+    // Placing a unit marks its followers as dirty, and an evicted unit becomes dirty again. Each unit is considered at
+    // most twice, since only a peer that was placed after the first attempt can make another attempt succeed.
     let mut tried = std::collections::BTreeMap::<UnitName, u8>::new();
     while let Some(name) = next_undecided(cluster, &tried) {
         *tried.entry(name.clone()).or_default() += 1;
@@ -125,7 +125,7 @@ fn must_leave(cluster: &Cluster, name: &UnitName) -> Option<(MachineId, Reason)>
     } else {
         match unit.slot {
             None => Reason::MachineLost,
-            // Of two that cannot stay together, the one looked at first leaves, and the other may stay.
+            // If two units cannot share a machine, the unit that is checked first leaves, and the other may stay.
             Some(slot) => Reason::Obstacle(obstacle(cluster, &unit.spec, slot)?),
         }
     };

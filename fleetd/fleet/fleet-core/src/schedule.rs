@@ -127,7 +127,7 @@ fn groups_of<'a>(cluster: &'a Cluster, placement: &Placement) -> Vec<&'a ByLoad>
     let with = |(key, values): (&String, &BTreeSet<String>)| -> Vec<&'a ByLoad> {
         values.iter().filter_map(|value| cluster.by_pair.get(&(key.clone(), value.clone()))).collect()
     };
-    // Machines without that key have a value all the same.
+    // The index cannot be used for the architecture, because machines without that key still have a default value.
     let indexed = placement.metadata.any_of.iter().filter(|(key, _)| *key != fleet_unit::ARCH_KEY);
     let rarest = indexed.map(with).min_by_key(|groups| size(groups));
     rarest.unwrap_or_else(|| vec![&cluster.by_load])
@@ -217,7 +217,7 @@ fn globals_on(cluster: &Cluster, slot: Slot) -> Vec<&UnitSpec> {
 
 fn conflict_with_global(cluster: &Cluster, unit: &UnitSpec, slot: Slot) -> Option<Obstacle> {
     let is_rival = |global: &&UnitSpec| global.name != unit.name && are_in_conflict(global, unit);
-    // Most units have none anywhere.
+    // Fast path: most units do not conflict with any global unit in the cluster.
     cluster.globals.iter().filter_map(|name| cluster.unit(name)).find(is_rival)?;
     let found = globals_on(cluster, slot).into_iter().find(is_rival)?;
     Some(Obstacle::Conflict(found.name.to_string()))

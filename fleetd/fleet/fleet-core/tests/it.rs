@@ -145,7 +145,7 @@ fn play(cluster: &mut Cluster, event: &Event) {
             draining: *draining,
         }),
         Event::Lose(m) => cluster.remove_machine(&format!("m{m}").as_str().into()),
-        // u0 is everybody's peer: were it a follower of itself, nothing could be said of it.
+        // u0 is the peer that other units follow. It gets no placement options, so that it never follows itself.
         Event::Unit(0, _) => cluster.set_unit(spec("u0.service", "", TargetState::Launched)),
         // A unit must not conflict with the peer that it follows.
         Event::Unit(u, kind) => cluster.set_unit(spec(&unit(u), section_of(*kind), TargetState::Launched)),

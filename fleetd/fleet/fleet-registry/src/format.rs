@@ -35,7 +35,7 @@ impl Registry {
         let key = format!("{}format", self.keys.all());
         let Some(pair) = self.client.get(key.clone()).await.map_err(RegistryError::from)? else {
             let txn = Txn::new().when([compare::absent(key.clone())]).then([op::put(key, "1")]);
-            // A worker may not write it, and need not.
+            // Errors are ignored: a worker is not allowed to write this key, and does not need to.
             let _ = self.client.txn(txn).await;
             return Ok(());
         };

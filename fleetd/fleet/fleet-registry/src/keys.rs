@@ -62,7 +62,8 @@ impl Keys {
     /// keys, which workers may not read. Global units appear in it as ordinary units.
     #[must_use]
     pub fn fleet(&self) -> (String, String) {
-        // `join/` and `global/` sort before `machine/`, and nothing after `unit/`: `0` follows the slash.
+        // `join/` and `global/` sort before `machine/`, and no prefix sorts after `unit/`. The range ends at `unit0`
+        // because `0` follows `/` in ASCII.
         (self.machines(), format!("{}unit0", self.prefix))
     }
 

@@ -158,7 +158,7 @@ impl Registry {
             return Ok(());
         }
         let certificates = known.map(|known| known.certificates).unwrap_or_default();
-        // Who was removed meanwhile stays so.
+        // A machine that was removed in the meantime stays removed.
         self.put_member(&Member { certificates, ..member }.holding(issued, now), false).await.map(drop)
     }
 

@@ -97,7 +97,7 @@ impl MachineRecord {
         if !self.is_twin_of(own) {
             return Ok(());
         }
-        // A release without host names may have registered it.
+        // The existing record may come from a release that did not store host names.
         let same_name = self.hostname.is_empty() || self.hostname == own.hostname;
         let restarted = self.public_ip == own.public_ip && same_name;
         Err(if restarted { RegistryError::Restarted } else { RegistryError::Twin })

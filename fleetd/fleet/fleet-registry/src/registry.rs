@@ -202,7 +202,7 @@ impl Registry {
         for (attempt, txn) in attempts.into_iter().enumerate() {
             let revision = found.as_ref().map_or(0, |pair| pair.mod_revision);
             let old: Option<StoredUnit> = found.as_ref().and_then(read);
-            // One that is not understood may have been anything.
+            // A stored unit that cannot be parsed may have been global.
             let was_global = found.is_some() && old.as_ref().is_none_or(|unit| is_global(name, unit));
             let is_kept = name.template().is_none() && !matches!(expects, Expects::BadVersion);
             let replaced = if is_kept { old.as_ref().map(|unit| unit.options.clone()) } else { None };

@@ -52,7 +52,7 @@ impl Registry {
     /// # Errors
     /// Fails if the store does not answer.
     pub async fn snapshot_of_machines(&self) -> Result<Snapshot, RegistryError> {
-        // `0` follows the slash.
+        // `0` follows `/` in ASCII, so this range covers the prefix `machine/`.
         self.snapshot_of_range(self.keys.machines(), format!("{}machine0", self.keys.all())).await
     }
 

@@ -10,8 +10,8 @@ pub(crate) fn used_by(processes: &[u32]) -> f64 {
 
 fn ticks(process: u32) -> Option<u64> {
     let stat = std::fs::read_to_string(format!("/proc/{process}/stat")).ok()?;
-    // After the name, which may hold anything: the state is the first, time in programs and in the kernel are the
-    // twelfth and the thirteenth.
+    // Skip the process name, which may contain any character. Of the remaining fields, the first is the state, the
+    // twelfth is the user time and the thirteenth is the system time.
     let fields: Vec<&str> = stat.rsplit_once(')')?.1.split_whitespace().collect();
     Some(fields.get(11)?.parse::<u64>().ok()? + fields.get(12)?.parse::<u64>().ok()?)
 }

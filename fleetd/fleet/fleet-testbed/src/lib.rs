@@ -12,6 +12,6 @@ pub use must_run::skip;
 pub use network::Network;
 pub use supervisor::{Operation, OperationKind, Supervisor};
 pub use test_kit::{Etcd, command_behind, eventually, free_port};
-// Their names in earlier releases.
+// Aliases for the names that earlier releases used.
 #[doc(hidden)]
 pub use supervisor::{Operation as Deed, OperationKind as What};

@@ -80,7 +80,7 @@ fn odd_placement(name: &UnitName, key: &str, value: &str) -> Option<String> {
 /// Returns whether `word` could match some unit name. The specifiers in `word` are expanded for the unit `name`. A word
 /// with a comma never matches. Otherwise, a word with a wildcard or a leading `%i` is assumed to match.
 fn can_match(name: &UnitName, word: &str) -> bool {
-    // An instance may itself be the name of a unit.
+    // The instance name (`%i`) may itself be the name of a unit.
     let is_open = word.contains(['*', '?', '[']) || word.starts_with("%i");
     !word.contains(',') && (is_open || name.expand(word).parse::<UnitName>().is_ok())
 }

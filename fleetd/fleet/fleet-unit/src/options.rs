@@ -159,7 +159,7 @@ mod tests {
         // printf '[Service]\nExecStart=/bin/true\n' | sha1sum
         let options = UnitOptions::parse("[Service]\nExecStart=/bin/true\n").expect("parses");
         assert_eq!(options.hash(), "86943ac9f3754cb90f8dd38bf6da7b0cad074592");
-        // The case of fleet's own test.
+        // This case comes from fleet's own tests.
         let options = UnitOptions::parse("[Service]\nExecStart=/bin/sleep 100\n").expect("parses");
         assert_eq!(options.hash(), "1c6fb6f3684bafb0c173d8b8b957ceff031180c1");
         let sorted = UnitOptions::parse("[A]\nx=1\nz=3\n[B]\ny=2\n").expect("parses");

@@ -101,7 +101,7 @@ impl Placement {
         if let Some(unknown) = options.section(SECTION).find(|option| !KEYS.contains(&option.name.as_str())) {
             return Err(PlacementError::UnknownKey(unknown.name.clone()));
         }
-        // A template is checked by what an instance of it would be: its own `%i` is nothing.
+        // A template's `%i` is empty, so the template is checked under the name of a sample instance.
         let instance = if name.is_template() { name.with_instance("instance").ok() } else { None };
         let name = instance.as_ref().unwrap_or(name);
         let expanded = |key: &str| -> Vec<String> {

@@ -44,7 +44,7 @@ impl Resources {
         let memory = match (last("X-Fleet", "Memory"), last("Service", "MemoryMax")) {
             (Some(value), _) => parse_memory("Memory", value)?,
             (None, Some("infinity")) | (None, None) => 0,
-            // A share of the machine is no fixed amount: nothing is reserved for it.
+            // A percentage of the machine's memory is not a fixed amount, so nothing is reserved.
             (None, Some(value)) if value.ends_with('%') => 0,
             (None, Some(value)) => parse_memory("MemoryMax", value)?,
         };

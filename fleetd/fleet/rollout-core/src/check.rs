@@ -178,7 +178,7 @@ impl Check {
             timers.awaited = Some((name.clone(), now));
             timers.up_since = None;
         }
-        // It has had the time of the changed unit's check, or of a whole earlier run.
+        // A unit may already have had time to fail, either while the changed unit was checked or during an earlier run.
         let has_had_time = role != Role::Changed || self.is_repeated;
         let ran_before = role == Role::Affected || role == Role::Changed && self.was_running;
         match Start::of(cluster, unit, why, ran_before) {

@@ -98,11 +98,11 @@ impl Rollout {
         }
         if name.is_template() {
             rollout.progress.pending = pending;
-            // The instance that may be down goes first, so that no second one is.
+            // Start with the instance that may already be down, so that a second instance is not taken down as well.
             let first = rollout.inherited.as_ref().map(|check| &check.unit);
             rollout.progress.pending.sort_by_key(|name| Some(name) != first);
             if rollout.current.is_none() {
-                // It may have this content already, and must then pass its check all the same.
+                // That instance may already have the new content. If so, it must still pass its check.
                 rollout.current = rollout.inherited.take_if(|check| {
                     cluster.units.get(&check.unit).is_some_and(|it| new.same_as(&options(it)))
                 });
@@ -160,7 +160,8 @@ impl Rollout {
             if self.is_rollback || !check.was_running {
                 check.were_down.clear();
             }
-            // Nothing is known of its past, so the instances with the old version stand in for it.
+            // Whether this instance ran before its update is unknown, so infer it from the instances that still have
+            // the old version.
             let old_version_runs = self.progress.pending.iter().any(|name| cluster.serves(name));
             check.was_running = old_version_runs && cluster.is_meant_to_run(unit);
             self.current = Some(check);
@@ -183,7 +184,7 @@ impl Rollout {
         let inherited = self.inherited.take_if(|it| it.unit == unit.name).unwrap_or_default();
         check.was_running |= inherited.was_running && cluster.is_meant_to_run(unit);
         if self.is_rollback {
-            // The damage of the bad version must not stop its removal.
+            // Failures that the bad version caused in other units must not stop the rollback.
             check.watched.clear();
         } else {
             check.dependents.extend(inherited.dependents);

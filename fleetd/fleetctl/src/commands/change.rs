@@ -85,7 +85,7 @@ async fn submit_with_target(
         Ok::<(), CliError>(())
     }
     .await;
-    // A unit may need one that is named after it.
+    // Load the units before starting any, because a unit may depend on one that comes later on the command line.
     if target == TargetState::Launched && units.len() > 1 {
         let startable = units.iter().take_while(|unit| !unit.name.contains("@."));
         for unit in startable.filter(|unit| unit.desired_state == TargetState::Inactive.as_str()) {
@@ -130,10 +130,11 @@ pub(crate) async fn stop(client: &Client, args: &Units) -> Result<u8, CliError> 
             eprintln!("Unable to stop unit {} in state inactive", unit.name);
             return Ok(1);
         }
-        // What is not launched need not be stopped, and must not be loaded by that.
+        // A unit that is not launched needs no stopping, and `stop` must not cause it to be loaded.
         if unit.desired_state == TargetState::Launched.as_str() {
             set_target(client, &unit, TargetState::Loaded).await?;
-            // It may never get a machine, and so never report that it is loaded.
+            // Do not wait for an unscheduled unit. It may never get a machine, and would then never be reported as
+            // loaded.
             if !is_global(&unit) && unit.machine_id.is_empty() {
                 eprintln!("Unit {} has no machine, and will not start when it gets one", unit.name);
                 continue;
@@ -211,7 +212,7 @@ pub(crate) async fn restart(client: &Client, args: &Units) -> Result<u8, CliErro
     let is_rolling = units.len() > 1 && !args.blocking.no_block;
     let limit = if args.blocking.wait > 0 { Duration::from_secs(args.blocking.wait) } else { RESULT_LIMIT };
     for unit in units {
-        // It may have lost its machine while the others restarted.
+        // Read the unit again, because it may have lost its machine while the earlier units restarted.
         let unit = client.unit(&unit.name).await?.ok_or(CliError::NoUnit(unit.name))?;
         let is_inactive = unit.desired_state == TargetState::Inactive.as_str() || unit.machine_id.is_empty();
         if is_inactive && !is_global(&unit) {
@@ -308,7 +309,7 @@ async fn stops_everywhere(client: &Client, name: &str) -> bool {
 
 pub(crate) async fn destroy(client: &Client, args: &Units) -> Result<u8, CliError> {
     let Some(mut found) = found(client, &args.units).await? else { return Ok(0) };
-    // The other units may keep a filesystem busy.
+    // Destroy mounts last, because the other units may keep a filesystem busy.
     found.sort_by_key(|unit| is_mount(&unit.name));
     let mut code = 0;
     for unit in found {
@@ -321,7 +322,7 @@ pub(crate) async fn destroy(client: &Client, args: &Units) -> Result<u8, CliErro
                     code = 1;
                 }
             }
-            // Another client was faster; it is gone, as was desired.
+            // Another client has already destroyed the unit.
             Err(fleet_client::Error::Api { code: 404, .. }) => {}
             Err(failure @ fleet_client::Error::Api { .. }) => {
                 eprintln!("Error destroying units: {failure}");
@@ -495,7 +496,7 @@ async fn report(client: &Client, unit: &Unit, target: TargetState) -> Result<(),
         Some(ip) => say!("Unit {} {target} on {id}/{ip}", unit.name),
         None => say!("Unit {} {target} on {id}", unit.name),
     }
-    // fleet's line stays as scripts know it; people know their machines by name.
+    // The line above keeps fleet's format for scripts. The host name, which people know better, gets its own line.
     if target == TargetState::Launched
         && let Some(machine) = machine.filter(|it| !it.hostname.is_empty())
     {

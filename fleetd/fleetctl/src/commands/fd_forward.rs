@@ -19,7 +19,7 @@ pub(crate) async fn run(args: &Socket) -> Result<u8, CliError> {
     };
     let mut stdout = tokio::io::stdout();
     let inward = async { tokio::io::copy(&mut from, &mut stdout).await.map(drop) };
-    // What the daemon has to say decides when it is over.
+    // Forwarding ends when the daemon's output ends, not when stdin does.
     tokio::select! {
         done = inward => done.map_err(unreachable)?,
         done = async { let _ = outward.await; std::future::pending::<std::io::Result<()>>().await } => {

@@ -38,7 +38,7 @@ pub(crate) async fn status(client: &Client, args: &StatusArgs) -> Result<u8, Cli
             say!();
         }
         let code = client.stream(&format!("/status/{name}"), print).await?;
-        // That was one machine's copy of a global unit.
+        // For a global unit, the status above covers only one machine, so also print each machine's report.
         let mut copies = client.why(name.as_str()).await.ok().and_then(|why| why.reports).unwrap_or_default();
         if copies.len() < 2 {
             copies.clear();

@@ -159,7 +159,7 @@ pub(crate) async fn leave(client: &Client, args: &LeaveArgs) -> Result<u8, CliEr
     };
     client.set_draining(&id, true).await?;
     let began = Instant::now();
-    // Global units drain by staying: the removal stops them.
+    // This does not wait for global units, which are stopped when the machine is removed.
     while client.units().await?.iter().any(|unit| unit.machine_id == id) {
         if began.elapsed() > Duration::from_secs(args.timeout) {
             client.set_draining(&id, false).await?;
@@ -201,7 +201,7 @@ fn id_of(identity: &Identity) -> Result<String, CliError> {
 }
 
 pub(crate) async fn remove(client: &Client, args: &RemoveArgs) -> Result<u8, CliError> {
-    // One that is lost is in no list of machines; then its whole id is needed.
+    // A lost machine is not in the list of machines, so the user must give its full id.
     let machines = Machines::of(client).await?;
     let id = match machines.find(&args.machine) {
         Ok(machine) => &machine.id,

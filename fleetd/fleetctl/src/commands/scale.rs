@@ -76,6 +76,6 @@ fn instance(template: &UnitName, number: u32) -> Result<UnitName, CliError> {
 
 fn number_of(template: &UnitName, name: &str) -> Option<u32> {
     let name: UnitName = name.parse().ok()?;
-    // `web@01` is another unit than `web@1`.
+    // `web@01` and `web@1` are different units.
     name.instance()?.parse().ok().filter(|number| instance(template, *number).is_ok_and(|own| own == name))
 }

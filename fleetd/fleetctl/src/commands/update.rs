@@ -33,7 +33,7 @@ pub(crate) async fn run(client: &Client, args: &UpdateArgs) -> Result<u8, CliErr
     };
     let is_repeated = !differs(&stored, &new);
     let all = client.units().await?;
-    // As with `start`, an instance's own file comes first.
+    // As with `start`, an instance's own file takes precedence over the template.
     let (own, units): (Vec<&Unit>, Vec<&Unit>) = outdated(&all, &name, &new)
         .into_iter()
         .partition(|unit| name.is_template() && has_own_file(&unit.name, &args.unit));

@@ -12,7 +12,7 @@ pub(crate) async fn run(client: &Client, args: &OneUnit, json: bool) -> Result<u
     if json {
         say!("{}", serde_json::to_string(&why).map_err(fleet_client::Error::from)?);
     } else {
-        // Of a unit that is well, its place is all there is to explain.
+        // Skip healthy reports: for a healthy unit, only the placement needs explaining.
         let is_well = |outcome| matches!(outcome, Outcome::Running | Outcome::Loaded);
         for report in why.reports.into_iter().flatten().filter(|report| !is_well(report.outcome)) {
             say!("{}", crate::typed(&report.sentence));

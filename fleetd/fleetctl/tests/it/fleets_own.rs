@@ -81,7 +81,7 @@ fn each_verb_replaces_what_it_made() {
     world.ok(&["submit", "--replace", "hello@1.service"]);
     assert!(world.ok(&["cat", "hello@1"]).contains("sleep 3"));
     world.ok(&["destroy", "hello@1"]);
-    // With nothing to replace it with, there is nothing to do.
+    // `--replace` fails if there is no local file to replace the unit with.
     world.write("alone.service", HELLO);
     world.ok(&["submit", "alone"]);
     std::fs::remove_file(world.dir.path().join("alone.service")).expect("removes");
@@ -93,7 +93,7 @@ fn each_verb_replaces_what_it_made() {
 fn contents_come_back_and_lists_are_in_order() {
     let Some(world) = World::start() else { return };
     world.write("hello.service", HELLO);
-    // A name without its type means the file with it, too.
+    // A name without a type suffix also finds the `.service` file.
     assert_eq!(world.ok(&["submit", "hello"]), "Unit hello.service inactive\n");
     assert_eq!(world.ok(&["cat", "hello.service"]).trim(), HELLO.trim());
     world.ok(&["destroy", "./hello"]);

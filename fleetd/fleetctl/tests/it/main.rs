@@ -57,7 +57,7 @@ fn nobody_there_is_reported_with_what_to_do() {
         "list-units",
     ];
     assert!(alone(&old).err.contains("does not answer"), "{:?}", alone(&old));
-    // What hands get wrong with endpoints.
+    // Typical mistakes in hand-written endpoints.
     for (endpoint, part) in [
         ("unix://var/run/fleet.sock", "unable to connect to host \"var\" with scheme \"unix\""),
         ("http://127.0.0.1:2379,http://127.0.0.1:4001", "appears to be etcd"),
@@ -99,7 +99,7 @@ fn a_units_life_in_fleets_words() {
     );
     assert_eq!(world.ok(&["load", "a.service"]), "Unit a.service loaded on 01234567.../10.0.0.1\n");
     assert!(world.supervisor.running().is_empty());
-    // Without a suffix it is a service; what is submitted needs no file.
+    // A name without a suffix means a service, and a unit that is already submitted needs no local file.
     std::fs::remove_file(world.dir.path().join("a.service")).expect("removes");
     assert_eq!(world.ok(&["start", "a"]), "Unit a.service launched on 01234567.../10.0.0.1\n");
     eventually("it runs", LIMIT, || contains(&world.ok(&["list-units", "--no-legend"]), "running"));
@@ -237,7 +237,7 @@ fn mistakes_are_reported_in_a_sentence() {
             assert!(refused.err.starts_with(begins) && refused.err.contains(part), "{refused:?}");
         }
     }
-    // What cannot be placed is reported, and why, instead of waiting without a word.
+    // If a unit cannot be placed, `start` reports the reason instead of waiting silently.
     world.write("far.service", &format!("{PLAIN}\n[X-Fleet]\nMachineMetadata=zone=moon\n"));
     let waits = world.run(&["start", "--wait", "3", "far.service"]);
     assert_eq!(waits.code, Some(1), "{waits:?}");
@@ -302,7 +302,7 @@ fn a_machine_is_drained_and_events_tell_of_it() {
     let lines = BufReader::new(events.stdout.take().expect("a pipe")).lines();
     let (sender, printed) = std::sync::mpsc::channel();
     std::thread::spawn(move || lines.map_while(Result::ok).try_for_each(|line| sender.send(line)));
-    // The stream begins when it is answered: until then, events are not seen.
+    // Events are missed until fleetd has answered the request for the stream, so cause events until one is printed.
     world.write("probe.service", PLAIN);
     eventually("events are followed", LIMIT, || {
         world.ok(&["submit", "probe.service"]);
@@ -417,7 +417,7 @@ fn a_tunnel_goes_over_ssh() {
     let direct = world.ok(&["list-machines"]);
     assert_eq!(through("false", &["list-machines"]).out, direct);
     assert_eq!(through("true", &["list-machines"]).out, direct, "it is known now");
-    // A script answers what a person would be asked.
+    // A script can answer the host key prompt through stdin.
     std::fs::remove_file(&known).expect("removes");
     let answer = std::fs::File::open(answer).expect("opens");
     let asked = printed(tunnelled("true", &["list-machines"]).stdin(answer));

@@ -121,7 +121,7 @@ fn a_machine_joins_by_its_token_leaves_and_another_is_removed() {
         serde_json::from_str(&one.ok(&["list-members", "--format", "json"])).expect("JSON");
     assert_eq!(members[1]["machineID"], "m2");
 
-    // It leaves with its units, and forgets who it was.
+    // When a machine leaves, its units stop and its identity is deleted.
     std::fs::write(one.path("a.service"), format!("{PLAIN}[X-Fleet]\nMachineID=m2\n")).expect("writes");
     std::fs::write(one.path("b.service"), PLAIN).expect("writes");
     one.ok(&["start", "a.service"]);
@@ -133,7 +133,7 @@ fn a_machine_joins_by_its_token_leaves_and_another_is_removed() {
     assert!(one.ok(&["why", "a"]).contains("m2"), "{}", one.ok(&["why", "a"]));
     one.ok(&["destroy", "a.service"]);
 
-    // One that lives is not removed by mistake.
+    // A live machine cannot be removed without `--force`.
     let refused = one.run(&["remove", "m3"]);
     assert_eq!(refused.code, Some(1));
     let expected = "error: machine m3 is alive: run `fleetctl leave` on it, \

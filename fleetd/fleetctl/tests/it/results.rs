@@ -31,7 +31,7 @@ fn a_start_that_fails_is_a_failure() {
         why.ends_with(&format!("all.service: global, on each machine that is eligible: {counts}")),
         "{why}"
     );
-    // One that does not say that it is ready is launched, as fleet understands it, and no success yet.
+    // A unit that never signals readiness counts as launched, as in fleet, but `start` warns that it is not ready.
     world.write("never.service", "[Service]\nType=notify\nExecStart=/bin/sleep 99\n");
     let started = world.run(&["start", "--wait", "3", "never.service"]);
     assert_eq!(started.code, Some(0), "{started:?}");
@@ -99,7 +99,7 @@ fn a_new_text_reaches_instances_one_after_another() {
     assert_eq!(world.supervisor.running().len(), 3);
     assert_eq!(world.ok(&["update", "w@"]), "w@.service: nothing to update\n");
 
-    // The first that fails is the last that is touched.
+    // The update stops at the first instance that fails.
     world.write("w@.service", FAILS);
     let failed = world.run(&["update", "w@.service"]);
     assert_eq!(failed.code, Some(1), "{failed:?}");
@@ -367,7 +367,7 @@ fn a_restart_waits_for_a_loaded_dependent_and_brings_it_back() {
     world.supervisor.set_job("pool.service", "");
     eventually("both are back", LIMIT, || equal!(world.supervisor.running().len(), 4));
 
-    // Unless nothing wants it any more.
+    // `pool` does not come back with `db` once no launched unit requires `pool`.
     world.ok(&["destroy", "app"]);
     world.ok(&["restart", "db"]);
     world.ok(&["restart", "witness"]);
@@ -523,7 +523,7 @@ fn a_restart_that_ends_half_way_says_how_to_finish_it() {
     world.write("db.service", PLAIN);
     world.write("other.service", PLAIN);
     world.ok(&["start", "db"]);
-    // The agent waits for the supervisor's answer, and so does not come to the stop.
+    // Keep the agent waiting for the supervisor's answer, so that it does not get as far as stopping `db`.
     world.supervisor.lose_next_start("other.service");
     world.ok(&["start", "--no-block", "other"]);
     eventually("the agent waits", LIMIT, || world.supervisor.has_lost_starts());

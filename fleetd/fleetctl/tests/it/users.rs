@@ -320,7 +320,7 @@ fn units_as_users_write_them_live_and_die() {
     for (unit, machine, ..) in UNITS {
         let (code, started, err) = world.run(0, &["start", "--wait", "40", unit]);
         if ["failing.service", "prestart-fails.service", "flapping.service"].contains(&unit) {
-            // The last of them runs for a while, so either may be seen.
+            // `flapping.service` runs for a while before it fails, so its start may report either success or failure.
             assert!(code == Some(0) || err.contains(&format!("error: {unit} failed on ")), "{started}{err}");
             assert!(code == Some(1) || unit == "flapping.service", "{started}{err}");
             continue;
@@ -361,7 +361,7 @@ fn units_as_users_write_them_live_and_die() {
         let on = is.keys().filter(|(name, _)| name == unit).count();
         assert_eq!(on, machines.len(), "{}", shown());
     }
-    // Sidekicks are where their masters are; what conflicts is apart.
+    // Sidekicks run on the same machine as the units that they follow, and conflicting units run on different machines.
     for (follower, master) in [
         ("web-discovery@1.service", "web@1.service"),
         ("web-logger@1.service", "web-discovery@1.service"),
@@ -377,7 +377,7 @@ fn units_as_users_write_them_live_and_die() {
     ] {
         assert_ne!(place(one), place(other), "{one} apart from {other}");
     }
-    // A third of the web tier has no machine, and says so.
+    // A third web instance fits on no machine, and `why` gives the reason.
     world.ok(0, &["start", "--no-block", "web@3.service"]);
     eventually("`why` explains the wait", LIMIT, || {
         contains(
@@ -388,7 +388,7 @@ fn units_as_users_write_them_live_and_die() {
     world.ok(0, &["destroy", "web@3.service"]);
 
     for (unit, _, _, says) in UNITS {
-        // Asked of the first machine, whichever runs it.
+        // The request goes to the first machine, regardless of where the unit runs.
         eventually(&format!("the journal of {unit} says {says:?}"), LIMIT, || {
             world.ok(0, &["journal", "--lines", "50", unit]).contains(says)
         });
@@ -406,7 +406,7 @@ fn units_as_users_write_them_live_and_die() {
     assert!(all.contains("redis-2") && all.lines().map(time).is_sorted(), "{all}");
     assert!(world.run(0, &["journal", "none@"]).2.contains("no unit on a machine matches none@*.service"));
     assert!(world.ok(0, &["status", "web@1"]).contains("web@1.service"));
-    // As systemctl's own: a unit that is not active is reported by the code, whichever machine says it.
+    // As with systemctl, the exit code shows that a unit is not active, whichever machine the status comes from.
     let (code, out, err) = world.run(0, &["status", "failing", "web@1"]);
     assert_eq!(code, Some(3), "{out}{err}");
     assert!(out.contains("failing.service") && !out.contains("web@1"), "{out}");

@@ -134,7 +134,7 @@ async fn trim(client: &Client, prefix: String) -> Result<()> {
     if counted.count <= KEPT {
         return Ok(());
     }
-    // Another manager may be trimming too.
+    // Read at the same revision as the count, because another manager may be trimming too.
     let revision = counted.header.map_or(0, |header| header.revision);
     let oldest = RangeRequest { keys_only: true, limit: counted.count - KEPT + 1, revision, ..all.clone() };
     if let Some(first_kept) = client.range(oldest).await?.kvs.pop() {

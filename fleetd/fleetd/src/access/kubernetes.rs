@@ -58,7 +58,7 @@ pub(crate) async fn serve(
     let Some(user) = user else {
         return status(StatusCode::FORBIDDEN, "this needs a user's credential: see `rmachine cluster login`");
     };
-    // A pod's page would have the origin of the dashboard.
+    // Browsers are refused, because a page served by a pod would have the same origin as the dashboard.
     if request.headers().contains_key("sec-fetch-site") {
         return status(StatusCode::FORBIDDEN, "Kubernetes is not served to browsers");
     }
@@ -67,7 +67,7 @@ pub(crate) async fn serve(
     }
     let action = format!("{} {}", request.method(), request.uri().path());
     let is_change = !request.method().is_safe() || request.headers().contains_key(header::UPGRADE);
-    // Before the request, since a client may leave without waiting for the answer.
+    // Record the request before forwarding it, since a client may disconnect without waiting for the answer.
     if is_change {
         api.audit(client, &action, None);
     }

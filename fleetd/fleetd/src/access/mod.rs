@@ -133,7 +133,7 @@ impl Api {
             |users: &Users| users.present.get(&issued.serial).is_some_and(|it| it.is_active(&roots, now()));
         let mut users = self.access.users.subscribe();
         let is_decided = |users: &Users| is_active(users) || users.removed.contains(&issued.serial);
-        // After a timeout, the present copy decides.
+        // If the wait times out, decide with this machine's current copy of the users.
         drop(timeout(NEWS_TIMEOUT, users.wait_for(is_decided)).await);
         let users = users.borrow();
         match users.present.get(&issued.serial) {
@@ -260,7 +260,7 @@ async fn follow(api: &Api) -> Result<()> {
     let (_, mut accounts) = client.read_and_watch(WatchOptions::key(account_key.clone())).await?;
     loop {
         if api.signer().signs() {
-            // This writes back what a restore has taken.
+            // This empty change writes back any user data that a restore has removed from the store.
             api.change_users(|_| Ok(())).await?.map_err(anyhow::Error::msg)?;
         } else {
             api.read_users().await?;

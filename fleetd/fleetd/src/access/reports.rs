@@ -47,7 +47,7 @@ pub(super) async fn keep(api: &Api) {
 }
 
 async fn receive(api: &Api) -> Result<()> {
-    // If it stays, binding fails.
+    // If the old socket cannot be removed, `bind` reports an error.
     let _ = fs::remove_file(SOCKET);
     let socket = UnixDatagram::bind(SOCKET)?;
     fs::set_permissions(SOCKET, Permissions::from_mode(0o600))?;

@@ -67,7 +67,7 @@ fn end_openssh_sessions(account: &str) -> Result<()> {
         let title = fs::read_to_string(process.path().join("cmdline")).unwrap_or_default();
         if ssh::is_openssh_session(&title, account) && namespaces(&process.path()) == own {
             tracing::info!(account, pid, "ending an ssh connection, because an administrator was removed");
-            // It may have ended already.
+            // The process may have exited already.
             let _ = kill(Pid::from_raw(pid), Signal::SIGKILL);
         }
     }

@@ -60,7 +60,7 @@ impl<M: UnitManager> Agent<M> {
                 self.carry_out(&stop, 0, contents).await;
                 continue;
             }
-            // After an error, the unloading tries again and reports it.
+            // An error is ignored here, because unloading retries the stop and reports a failure.
             let has_begun =
                 earlier.contains_key(&name) || self.try_to_carry_out(&stop, 0, contents).await.is_ok();
             if has_begun
@@ -107,7 +107,7 @@ impl<M: UnitManager> Agent<M> {
             if self.is_pulled_in(cause, contents).await? {
                 leaving.pulled_in.insert(cause.clone());
             }
-            // Such a unit is never launched, so nothing must wait for that.
+            // A unit that is only pulled in is never launched, so its dependents must not wait for its launch.
             let awaited = (!leaving.pulled_in.contains(cause)).then_some(cause);
             for name in dependents.of(cause) {
                 let statuses = self.manager.states(&[name.clone(), cause.clone()]).await?;

@@ -28,8 +28,8 @@ fn taken() -> Vec<OwnedFd> {
     let are_ours = number("LISTEN_PID").is_some_and(|pid| pid.unsigned_abs() == std::process::id());
     let count = if are_ours { number("LISTEN_FDS").unwrap_or(0) } else { 0 };
     #[expect(unsafe_code, reason = "the service manager names descriptors by number")]
-    // SAFETY: these descriptors are open and ours alone: the manager says so of this very process, and this runs
-    // once.
+    // SAFETY: the service manager passed these open descriptors to this process, as `LISTEN_PID` shows. This function
+    // runs only once, so they have no other owner.
     (FIRST..FIRST + count).map(|descriptor| unsafe { OwnedFd::from_raw_fd(descriptor) }).collect()
 }
 

@@ -39,7 +39,7 @@ impl Api {
         if listed.len() >= MAX_ADDRESSES {
             return Err(refusal(&format!("a cluster can have at most {MAX_ADDRESSES} floating addresses")));
         }
-        // A machine that is off answers no probe.
+        // The probe below would not detect the address of a manager that is switched off.
         if self.node().is_some_and(|node| node.other_managers().contains(&address)) {
             return Err(refusal(&format!("{address} is a manager's own address")));
         }

@@ -52,7 +52,8 @@ impl From<RegistryError> for ApiError {
             | RegistryError::Deposed
             | RegistryError::Twin
             | RegistryError::Restarted => {
-                // fleet's own sentence goes first: scripts wait for it to vanish.
+                // The message begins with fleet's original text, because scripts wait until that text no longer
+                // appears.
                 let reason = with_causes(&failure);
                 let message = format!("fleet server unable to communicate with etcd: {reason}");
                 api_error(StatusCode::SERVICE_UNAVAILABLE, &message)

@@ -71,7 +71,7 @@ impl Identity {
         let chain = certificates(cert)?;
         let key =
             PrivateKeyDer::from_pem_file(key).with_context(|| format!("{} holds no key", key.display()))?;
-        // Who shows no certificate may join with a token; the API refuses it everything else.
+        // A client without a certificate may join with a token. The API refuses all its other requests.
         let verifier = net_tls::clients_of(Arc::clone(&roots)).allow_unauthenticated().build()?;
         let server =
             net_tls::server(Some(Arc::clone(&verifier))).with_single_cert(chain.clone(), key.clone_key())?;

@@ -50,7 +50,7 @@ impl Api {
     async fn patch_machines(&self, request: Request<Incoming>) -> Result<Reply, ApiError> {
         let body = body_of(request, LONGEST_BODY).await?;
         let patches: Vec<MetadataPatch> = understood(fleet_api::read(&body))?;
-        // All are understood before the first is done.
+        // Validate all patches before applying any.
         let changes: Result<Vec<_>, String> = patches.iter().map(change_of).collect();
         for (machine, key, value) in
             changes.map_err(|message| api_error(StatusCode::BAD_REQUEST, &message))?

@@ -113,7 +113,8 @@ impl Api {
         let account =
             account.map_err(|error| api_error(StatusCode::SERVICE_UNAVAILABLE, &error.to_string()))?;
         let reason = match member.role {
-            // Its first call as a worker would revoke the certificates of a manager that is only down.
+            // The manager may only be down. The first call from a worker with its id would revoke the manager's
+            // certificates.
             MemberRole::Manager => "is a manager",
             MemberRole::Worker if account.is_some() => "was created by rmachine",
             MemberRole::Worker => return Ok(()),
@@ -138,7 +139,8 @@ impl Api {
         }
         let role = invitation.role;
         let names = invitation.names;
-        // An invitation travels in the clear, so it must not lead to the role of a machine that was promoted.
+        // Reset the role in case the machine was promoted. An invitation travels unencrypted, so it must not grant the
+        // promoted role.
         self.reset_role(id).await?;
         // Used up before the certificate leaves this machine: of two that show it, one gets in.
         if !self.registry.use_invitation(secret, revision).await? {
@@ -217,7 +219,7 @@ impl Api {
         let now = OffsetDateTime::now_utc();
         let (assigned, life) = self.certificate_terms(id).await?;
         let role = assigned.unwrap_or(role);
-        // Or a worker's token would do to take over the role of a manager that is down.
+        // Without this check, a worker token would be enough to take over the role of a manager that is down.
         if again && assigned.is_some() {
             return Err(api_error(StatusCode::CONFLICT, &format!("{id} is the id of a node of the swarm")));
         }

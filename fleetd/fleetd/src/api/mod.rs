@@ -269,7 +269,8 @@ impl Api {
     async fn authorize(&self, role: &Role, method: &Method, path: &str) -> Result<Option<NewUser>, String> {
         let below_base =
             fleet_api::BASE_PATHS.iter().find_map(|base| path.strip_prefix(base)?.strip_prefix('/'));
-        // With a second slash, it would look like a path outside the base.
+        // If the base is followed by two slashes, keep the whole path. The remainder would look like a path outside the
+        // base.
         let route = below_base.filter(|rest| !rest.starts_with('/')).unwrap_or(path);
         let decision = match self.user().await {
             Ok(Some(user)) => {
@@ -278,7 +279,8 @@ impl Api {
             Ok(None) => self.permit(role, method, path).await.map(|()| None),
             Err(ended) => Err(ended),
         };
-        // The first two record their requests themselves, and the others are the routine of machines.
+        // The handlers of the first two routes write their own audit records. The other routes are routine traffic from
+        // machines.
         let unrecorded = [
             "access/",
             kubernetes::PATH,
@@ -340,7 +342,8 @@ impl Api {
                     return decision;
                 }
                 let own = [format!("/machines/{id}"), format!("/drain/{id}")];
-                // Another machine may pass a request to join on to this one: the token decides.
+                // `/join` is allowed because another machine may forward a join request. The join token authorises that
+                // request.
                 let may = reads
                     || inside.starts_with("/updates/")
                     || ["/join", "/join/renew", "/access/audit"].contains(&inside)
@@ -361,7 +364,7 @@ impl Api {
         let mut parts = inside.trim_start_matches('/').splitn(2, '/');
         let resource = parts.next().unwrap_or_default();
         let item = parts.next();
-        // As fleet: a collection has no slash at its end, an item none inside.
+        // As in fleet, a collection's path must not end with a slash, and an item's name must not contain one.
         let collections = ["units", "state", "machines"];
         if collections.contains(&resource) && item.is_some_and(|it| it.is_empty() || it.contains('/')) {
             return Err(api_error(StatusCode::NOT_FOUND, ""));

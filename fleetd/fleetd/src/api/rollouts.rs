@@ -48,7 +48,8 @@ impl Api {
                     || api_error(StatusCode::NOT_FOUND, &format!("{name} was destroyed or never updated"));
                 Ok(json(&rollout.ok_or_else(none)?.progress))
             }
-            // Only in an older cluster, whose workers write units themselves, is the request not passed on.
+            // A worker normally forwards this request. It gets here only in an older cluster, whose workers write units
+            // themselves.
             Method::PUT if self.signer().is_worker() => {
                 Err(api_error(StatusCode::FORBIDDEN, "a worker cannot store an update; use a manager"))
             }

@@ -71,7 +71,7 @@ impl Api {
         must_confine: bool,
     ) -> Result<Reply, ApiError> {
         let content_type = request.headers().get(http::header::CONTENT_TYPE);
-        // It may say in which characters, too.
+        // Ignore parameters such as `charset`.
         let kind = content_type.and_then(|value| value.to_str().ok()?.split(';').next());
         if kind.is_none_or(|kind| kind.trim() != "application/json") {
             let message = "application/json is only supported Content-Type";
@@ -167,7 +167,7 @@ impl<'a> Assigned<'a> {
             Some(state) if state.launched => TargetState::Launched,
             Some(_) => TargetState::Loaded,
         };
-        // A global unit has no one machine, so no one state.
+        // A global unit has no single machine, and therefore no single state.
         let is_global = Placement::of(name, &unit.options).is_ok_and(|placement| placement.global);
         Unit {
             current_state: if is_global { String::new() } else { current.to_string() },

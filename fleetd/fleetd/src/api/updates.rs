@@ -30,7 +30,7 @@ impl Api {
             return self.by_manager(request).await;
         }
         if headers.contains_key(PASSED_ON) {
-            // A worker passes on the body only.
+            // Restore the protocol header, because a worker forwards only the body of a request.
             headers.insert(PROTOCOL_HEADER, HeaderValue::from_static("true"));
         }
         let machine = match role {

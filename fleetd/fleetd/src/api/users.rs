@@ -47,7 +47,7 @@ impl Api {
         client: &Role,
         request: Request<Incoming>,
     ) -> Result<Reply, ApiError> {
-        // The dashboard of every cluster reads the log.
+        // The dashboard reads the audit log even in a cluster that does not support users.
         let reads_log = request.method() == Method::GET && path == "audit";
         if !self.access.is_enabled() && !reads_log {
             return Err(refused("only a cluster that rmachine has configured has users".into()));

@@ -57,14 +57,14 @@ struct State {
 /// Takes scheduled backups until it is cancelled. The caller restarts this task when the machine's role changes.
 pub(crate) async fn keep(api: Api) {
     if api.signer().is_worker() {
-        // It may have been a manager.
+        // This worker may still have backups from when it was a manager.
         erase();
     }
     api.until_not_a_worker().await;
     let backups = api.backups.get_or_init(|| Backups {
         started: Instant::now(),
         earlier_uptime: machine_uptime().unwrap_or_default(),
-        // The first backup reports a directory that cannot be used.
+        // An error is ignored here, because the first backup reports an unusable directory.
         earlier_service: directory::age().unwrap_or(WARM_UP),
         state: Mutex::default(),
         wake: Notify::new(),
@@ -135,7 +135,7 @@ impl Backups {
             self.adopt(settings);
         }
         let every = self.state().settings.every;
-        // A request ends the warm-up, so that its failure is followed by another attempt.
+        // Requesting a backup ends the warm-up, so that the backup is retried if it fails.
         let is_new = !has_files && self.earlier_service + self.started.elapsed() < every.min(WARM_UP);
         if is_new && self.state().requested == 0 {
             return;
@@ -168,7 +168,7 @@ impl Backups {
 
     /// Records the backups on disk, and returns whether there are any.
     fn find_files(&self) -> bool {
-        // The report shows a directory that cannot be read.
+        // An error is ignored here, because the backup report shows that the directory cannot be read.
         let files = directory::list().unwrap_or_default();
         self.state().disk.found(files.iter().map(|file| file.time), now());
         !files.is_empty()

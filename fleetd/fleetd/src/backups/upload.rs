@@ -43,7 +43,7 @@ impl Backups {
     async fn upload(&self, api: &Api, settings: &Settings, upload: &Upload) -> Result<()> {
         let s3 = S3::new(&upload.bucket)?;
         let record = record(api).await?;
-        // This fails in the middle of a restore, while the store has the original's uploader.
+        // `keys` fails in the middle of a restore, while the store still holds the original cluster's uploader id.
         let keys = keys(api, &record)?;
         let uploader = uploader(api).await?;
         let mut backups = s3.list().await?;
@@ -51,7 +51,7 @@ impl Backups {
         backups.retain(|backup| backup.uploader() == Some(uploader.as_str()));
         let time = now();
         self.bucket(|schedule| schedule.found(backups.iter().map(|backup| backup.time), time));
-        // Only now can a new leader know that the upload is late.
+        // A new leader can tell that the upload is overdue only after it has listed the bucket.
         self.bucket(|schedule| schedule.poll(settings.every, time, self.uptime()));
         let is_owed = self.state().owes_upload;
         if is_owed || self.bucket(|schedule| schedule.is_due(settings.every, time)) {
@@ -113,7 +113,7 @@ async fn record(api: &Api) -> Result<Record> {
 
 fn keys(api: &Api, record: &Record) -> Result<Keys> {
     let authority = api.signer().into_authority().context("this manager does not hold the CA's key")?;
-    // In the middle of a restore, this CA does not open the store's secrets yet.
+    // In the middle of a restore, this CA cannot decrypt the store's secrets yet.
     record.data_key(&authority)?;
     let mut keys = Keys::default();
     keys.authority = format!("{}\n{}", authority.pair().cert.trim_end(), authority.pair().key);

@@ -44,7 +44,7 @@ pub(super) struct Link {
 
 impl Link {
     pub(super) async fn find(address: Ipv4Addr, managers: Vec<Ipv4Addr>) -> Result<Self> {
-        // It waits while the kernel sets up a container's network.
+        // Listing the interfaces blocks while the kernel sets up a container's network.
         tokio::task::spawn_blocking(move || Self::find_blocking(address, managers)).await?
     }
 
@@ -130,7 +130,8 @@ impl Sockets {
             let flags = SocketFlags::NONBLOCK | SocketFlags::CLOEXEC;
             let socket = socket_with(AddressFamily::PACKET, SocketType::RAW, flags, protocol)
                 .context("could not open a packet socket")?;
-            // The card's address names no protocol, so the socket keeps its own.
+            // The interface's link address specifies no protocol, so the socket keeps the protocol that it was opened
+            // with.
             bind(socket.as_raw_fd(), &link.card).context("could not bind a packet socket")?;
             anyhow::Ok(socket)
         };

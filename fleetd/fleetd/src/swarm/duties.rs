@@ -48,7 +48,7 @@ impl Node {
         self.control.configure_with(record.swarm, encrypted).await?;
         self.control.register_node(self.machine(), NodeRole::Manager, availability).await?;
         if cluster.role(self.machine()).await?.is_none() {
-            // The leader takes a machine that it sees first for a worker.
+            // If the leader saw this machine before the registration above, it has recorded the machine as a worker.
             self.control.set_role(self.machine(), NodeRole::Manager).await?;
             if setup.standalone {
                 cluster.set_role(self.machine(), MemberRole::Manager).await?;
@@ -180,7 +180,8 @@ impl Node {
         }
         let steps = match cluster.role(machine).await? {
             Some(role) => roles::reset(core_role(role)),
-            // It may return before the leader has forgotten it. A manager enters itself again when it starts.
+            // A removed machine may return before the leader has forgotten it. A manager registers itself again when it
+            // starts.
             None if machine != self.machine() && self.membership.api.registry.is_removed(machine).await? => {
                 &[Step::Desire(Role::Worker), Step::Forget]
             }

@@ -42,12 +42,13 @@ impl Node {
                 tracing::info!("node is healthy again");
             }
             known = problems;
-            // Only to time it: a cluster's machine may run without our engine, and so without an agent.
+            // This call only updates the timer for an unregistered agent. The result is not logged, because a cluster's
+            // machine may run without our engine, and so without an agent.
             self.agent_problem().await;
             if self.is_locked_out().await {
                 let socket = self.membership.engine_socket();
                 let client = self.membership.cluster.client();
-                // Repeated in the next round.
+                // A failure is retried in the next round.
                 let _ = departure::stop_tasks(&socket, self.machine(), client).await;
             }
             sleep(INTERVAL).await;
@@ -81,7 +82,7 @@ impl Node {
     fn address_problem(&self) -> Option<String> {
         let setup = &self.membership.setup;
         let address = relocation::lost(&setup.local_addresses, &self.addresses())?;
-        // A manager that leaves must not take the swarm with it.
+        // Advise a manager to leave and join again only if the swarm can survive without it.
         let otherwise = if !self.is_manager() || self.membership.managers.borrow().len() > 2 {
             format!(", or run {JOIN_AGAIN}")
         } else if setup.standalone && setup.stores.len() < 2 {
@@ -106,7 +107,7 @@ impl Node {
         } else {
             format!(" The store reports: {}", causes.join("; "))
         };
-        // Every member lists every alarm, but only one that lacks space adds a cause.
+        // Every member lists every alarm, but only a member that lacks space adds a cause.
         let alarms =
             [("NOSPACE", if causes.is_empty() { ANOTHER_IS_FULL } else { NO_SPACE }), ("CORRUPT", CORRUPT)];
         let (_, problem) = alarms.iter().find(|(name, _)| raised.iter().any(|it| it.contains(name)))?;
@@ -197,7 +198,7 @@ mod tests {
         let client = Client::new(config).expect("plain URLs");
         own.pause();
         for _ in 0..30 {
-            // Raises the other's alarm, once the client has moved there.
+            // Once the client has failed over to the other member, this write raises that member's alarm.
             let error = client.put("k", "v").await.expect_err("paused or full");
             if error.kind() == Some(kv_client::ErrorKind::NoSpace) {
                 break;

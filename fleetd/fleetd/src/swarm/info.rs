@@ -35,7 +35,7 @@ impl Node {
         } else {
             let (mut problems, agent, manager) =
                 tokio::join!(self.problems(), self.agent_problem(), self.manager_info());
-            // With such a certificate nothing can reach the store.
+            // With an invalid certificate, nothing on this node can reach the store.
             if self.certificate_problem().is_some() {
                 info.local_node_state = "error";
             } else if let Err(error) = &manager {

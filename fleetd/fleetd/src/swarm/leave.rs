@@ -38,7 +38,7 @@ pub(super) async fn withdraw(
         session.agents.shutdown().await;
         crate::sign_off::stop_units(config).await;
     }
-    // Before the managers hear of it and start replacements.
+    // Stop the tasks before the managers learn that the node is leaving and start replacements.
     if let Some(node) = &node {
         node.stop_tasks().await;
     }

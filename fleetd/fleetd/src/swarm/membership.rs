@@ -84,7 +84,7 @@ impl Membership {
             ));
         }
         if is_first_change {
-            // From now on the leader keeps it in step with the node's spec.
+            // Record the current role. From now on, the leader keeps the recorded role in step with the node's spec.
             let present = if role == NodeRole::Worker { MemberRole::Manager } else { MemberRole::Worker };
             self.cluster.set_role(machine, present).await?;
         }

@@ -73,7 +73,7 @@ impl Node {
         let rotate: Vec<_> =
             flags.iter().filter(|(name, _)| flag(request, name)).map(|(_, role)| *role).collect();
         self.join_tokens(&record, &rotate).await?;
-        // A later update may overtake this one, whose copy must then not be the last that the scheduler gets.
+        // A later update may overtake this one. Repeat until the spec that the scheduler was given is the latest.
         loop {
             self.control.configure(record.swarm.clone()).await?;
             let latest = self.record().await?;

@@ -20,7 +20,8 @@ impl Node {
         while self.lacks_engine() {
             tokio::time::sleep(POLL_INTERVAL).await;
         }
-        // A machine whose id another one has gets no lease, and must not run that one's tasks.
+        // If another machine already has this machine's id, this machine gets no lease and must not run the other's
+        // tasks.
         while lease.wait_for(Option::is_some).await.is_ok() {
             self.removed.store(false, Ordering::Relaxed);
             tokio::select! {

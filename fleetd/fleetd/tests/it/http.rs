@@ -42,7 +42,7 @@ fn units_are_refused_with_fleets_statuses_and_words() {
     let (status, message) = put(a, &[JSON], &json!({ "desiredState": "running", "options": content }));
     assert_eq!(status, 400, "{message}");
 
-    // As Go's own client may write it.
+    // Go's client may send capitalised field names and a charset.
     let of_go = json!({ "DesiredState": "inactive", "Options": content });
     assert_eq!(put(a, &["Content-Type: application/json; charset=utf-8"], &of_go), (201, String::new()));
     assert_eq!(put(a, &[JSON], &full), (204, String::new()), "the same again");
@@ -154,7 +154,7 @@ fn metadata_is_patched_in_both_forms() {
     ]);
     assert_eq!(patch(both), 204);
     assert_eq!(metadata(), json!({ "rack": "7", "zone": "b" }));
-    // The body of fleet's own functional test: its `Value` has a capital, and what is removed has one too.
+    // This body is from fleet's own functional test. `Value` is capitalised, and is present even in a `remove`.
     let of_fleet = json!([
         { "op": "add", "path": path("foo"), "Value": { "value": "bar" } },
         { "op": "remove", "path": path("rack"), "Value": { "value": "" } },
@@ -204,7 +204,7 @@ fn journal_and_status_come_from_the_machine_itself() {
     let expected = "journalctl --no-pager -o cat -n 3 -f -u a.service\n";
     assert_eq!(body("/journal/a.service?lines=3&output=cat&follow=1"), expected);
     assert_eq!(body("/status/a.service"), "systemctl --no-pager -l status -- a.service\n");
-    // How the program ended comes after what it said, for whoever can take it.
+    // The program's exit code follows its output as an HTTP trailer, if the client accepts trailers.
     let raw = |headers: &str| {
         let mut stream = UnixStream::connect(world.machines[0].socket()).expect("it listens");
         let request = format!(
@@ -234,7 +234,7 @@ fn sockets_that_were_opened_for_the_daemon_are_served() {
     let unix = std::os::unix::net::UnixListener::bind(path("fleet.sock")).expect("a socket");
     let tcp = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
     let address = tcp.local_addr().expect("it is bound");
-    // As systemd hands them over: descriptors 3 and 4.
+    // Pass the sockets as descriptors 3 and 4, as systemd does.
     let script = "exec 3<&0 4>&1 0</dev/null 1>&2; LISTEN_PID=$$ LISTEN_FDS=2 exec \"$@\"";
     let mut command = std::process::Command::new("sh");
     command.args(["-c", script, "sh", env!("CARGO_BIN_EXE_fleetd"), "--etcd-servers", world.etcd.endpoint()]);

@@ -30,7 +30,7 @@ fn an_invited_machine_gets_in_once_and_as_nobody_else() {
     let dir = &world.machines[0].dir;
     let token = invited(dir, "m7", 60);
     assert!(refusal(join(port, &token, "m8", &[])).ends_with("the join token invites another machine"));
-    // What it asks to be called does not matter: whoever reads the token cannot use it to be a manager.
+    // The requested names are ignored, so someone who intercepts the token cannot use it to impersonate a manager.
     let joined = join(port, &token, "m7", &["10.0.0.10", "manager.demo"]).expect("it is admitted");
     assert_eq!((joined.role, joined.authority_key.is_none()), (MemberRole::Worker, true));
     let (_, pem) = parse_x509_pem(joined.certificate.as_bytes()).expect("PEM");
@@ -39,18 +39,18 @@ fn an_invited_machine_gets_in_once_and_as_nobody_else() {
     assert!(names.contains("metal1") && !names.contains("manager.demo"), "{names}");
     assert!(refusal(join(port, &token, "m7", &[])).contains("its secret is not one of this cluster"));
 
-    // The machine boots anew: the next invitation takes the place of one that it never used.
+    // The machine reboots, and its new invitation replaces an unused one.
     let unused = invited(dir, "m7", 60);
     let next = invited(dir, "m7", 60);
     assert!(refusal(join(port, &unused, "m7", &[])).contains("its secret is not one of this cluster"));
-    // Somebody may be alive under that id: it is itself, before.
+    // An invited id may still be registered as alive, by the same machine before its reboot.
     join(port, &next, "m7", &[]).expect("it is admitted again");
     let alive = invited(dir, "m1", 60);
     join(port, &alive, "m1", &[]).expect("it is admitted although it lives");
 
     let late = invited(dir, "m9", 0);
     assert!(refusal(join(port, &late, "m9", &[])).contains("the join token expired at "));
-    // The store knows whom it invited, and no secret.
+    // The store holds the invited machine's id, but not the secret.
     let open = invited(dir, "m10", 60);
     let kept = kept(world.etcd.endpoint());
     assert!(kept.contains("\"machineID\":\"m10\""), "{kept}");

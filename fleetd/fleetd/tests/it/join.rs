@@ -123,7 +123,7 @@ fn a_daemon_that_waits_for_certificates_goes_on_when_they_come_and_when_they_cha
     assert!(machine.log().contains("waiting for the certificates"), "{}", machine.log());
     let tls = Caller::member(&machine.dir.join("tls"));
     assert_eq!(tls.call(ports[1], "GET", "/fleet/v1/machines", "").status, 200);
-    // It becomes the first of another cluster: whoever is of the old one is a stranger to it.
+    // The machine becomes the first manager of another cluster, and then rejects the old cluster's certificates.
     let kept = machine.dir.join("kept");
     std::fs::rename(machine.dir.join("tls"), &kept).expect("keeps the old certificates");
     first_manager(&machine.dir);
@@ -156,7 +156,7 @@ fn a_worker_joins_does_its_work_and_has_no_more_rights_than_that() {
             "{method} {path}: {answer:?}"
         );
     }
-    // A worker is asked too: it passes the request on to the manager, who signs.
+    // A worker accepts join requests too. It forwards them to the manager, which signs the certificate.
     let manager_token = token(&world.machines[0].dir, "manager");
     let joined = join(ports[1], &manager_token, "m3", &["10.0.0.3"]).expect("joins through a worker");
     assert_eq!(joined.role, MemberRole::Manager);

@@ -34,7 +34,7 @@ fn a_machine_that_was_cut_off_or_stood_still_is_fenced_before_it_starts_anything
             its.iter().all(|unit| world.runners(unit).iter().any(|machine| *machine != lost))
         });
         println!("m{} {how}: its {} units ran elsewhere after {took:?}", lost + 1, its.len());
-        // It sees no store: it stops nothing and starts nothing.
+        // While the machine cannot reach the store, it neither stops nor starts any unit.
         assert!(
             world.machines[lost].deeds_since(began).is_empty(),
             "{:#?}",
@@ -61,11 +61,11 @@ fn a_store_that_is_gone_longer_than_all_leases_stops_nothing() {
     let units = six_units(&world);
     let places: Vec<Vec<usize>> = units.iter().map(|unit| world.runners(unit)).collect();
     let began = Instant::now();
-    // Two ways at once: one machine's cable, and the store itself.
+    // Inject two faults at once: pause the store, and disconnect one machine.
     world.etcd.pause();
     network.cut(1);
     std::thread::sleep(outage() / 2);
-    // A daemon that is replaced in the meantime knows what it left running.
+    // A daemon that restarts during the outage knows which units it left running.
     world.machines[1].terminate();
     world.machines[1].start();
     std::thread::sleep(outage() / 2);
@@ -77,7 +77,7 @@ fn a_store_that_is_gone_longer_than_all_leases_stops_nothing() {
     eventually("all machines are back", Duration::from_secs(30), || {
         world.get("/machines")["machines"].as_array().is_some_and(|all| all.len() == 3)
     });
-    // And a machine that is lost for good right after that is replaced as ever.
+    // If a machine is lost for good right after the outage, its units move as usual.
     let lost = world.runners(units.first().expect("six"))[0];
     let its: Vec<&String> = units.iter().filter(|unit| world.runners(unit) == [lost]).collect();
     network.cut(lost + 1);

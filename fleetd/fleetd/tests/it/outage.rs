@@ -31,7 +31,7 @@ pub(crate) fn assert_calm(world: &World, since: Instant) {
 fn a_killed_daemons_units_run_elsewhere_and_it_is_fenced_when_it_returns() {
     let Some(mut world) = World::start(3) else { return };
     let units = six_units(&world);
-    // Each in turn, so that the scheduler's own machine is among them.
+    // Kill each daemon in turn, so that the scheduler's own machine is covered too.
     for lost in 0..3 {
         let its: Vec<&String> = units.iter().filter(|unit| world.runners(unit) == [lost]).collect();
         assert!(!its.is_empty(), "the machine has units");
@@ -40,7 +40,8 @@ fn a_killed_daemons_units_run_elsewhere_and_it_is_fenced_when_it_returns() {
             its.iter().all(|unit| world.runners(unit).iter().any(|machine| *machine != lost))
         });
         println!("m{} lost: its {} units ran elsewhere after {took:?}", lost + 1, its.len());
-        // Its processes live on, for nobody told them to end; and there is something new to start.
+        // The killed daemon's units keep running, since nothing stopped them. Add a unit for it to start when it
+        // returns.
         assert!(its.iter().all(|unit| world.runners(unit).contains(&lost)));
         let new = format!("new{lost}.service");
         world.put(&new, &format!("{PLAIN}[X-Fleet]\nGlobal=true\n"), "launched");
@@ -50,7 +51,7 @@ fn a_killed_daemons_units_run_elsewhere_and_it_is_fenced_when_it_returns() {
         let deeds = world.machines[lost].deeds_since(returned);
         assert_fenced(&deeds, &its);
         world.all_run(&units);
-        // For the next round: it gets units again by being the one with the fewest.
+        // Prepare the next round: the returned machine has the fewest units, so it gets some again.
         rebalance(&world, &units);
     }
 }
@@ -87,7 +88,7 @@ fn a_store_that_is_gone_stops_and_moves_nothing() {
     let answer = world.any().call("GET", "/units", "");
     assert_eq!(answer.status, 503, "{answer:?}");
     world.etcd.resume();
-    // Longer than every lease and every patience.
+    // Wait longer than every lease and every timeout.
     std::thread::sleep(Duration::from_secs(15));
     assert_calm(&world, began);
     assert_eq!(places(&world), before);
@@ -231,7 +232,7 @@ fn a_machine_that_has_anothers_id_runs_nothing() {
     }
     world.put("a.service", PLAIN, "launched");
     assert_eq!(world.runner("a.service"), 0);
-    // Another machine is another boot.
+    // Simulate a different machine by giving the daemon a different boot id.
     let script = "echo another > boot; mount --bind boot /proc/sys/kernel/random/boot_id; exec \"$@\"";
     let script = format!("cd {}; {script}", world.machines[0].dir.display());
     let behind = ["unshare", "-m", "sh", "-ec", &script, "sh"].map(str::to_owned).into();
@@ -245,7 +246,7 @@ fn a_machine_that_has_anothers_id_runs_nothing() {
     );
     std::thread::sleep(Duration::from_secs(2));
     assert_eq!(world.runners("a.service"), [0]);
-    // When the first is gone for good, the id is free.
+    // When the first machine is gone for good, the id is free.
     world.machines[0].kill();
     eventually("the other takes its place", TAKEN_OVER * 2, || equal!(world.runners("a.service"), [0, 1]));
 }

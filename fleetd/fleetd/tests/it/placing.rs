@@ -51,7 +51,7 @@ fn target_states_are_applied_in_both_directions() {
     assert!(supervisor.running().is_empty());
     world.set_target("a.service", "launched");
     eventually("it runs", SOON, || supervisor.running().contains("a.service"));
-    // A unit that dies stays launched; its state tells.
+    // A unit that dies stays launched, and its unit state shows the failure.
     supervisor.fail("a.service");
     eventually("its failure is told", SOON, || world.state_is("a.service", "m1", "failed"));
     assert_eq!(world.get("/units/a.service")["currentState"], "launched");
@@ -62,7 +62,7 @@ fn target_states_are_applied_in_both_directions() {
     world.set_target("a.service", "launched");
     eventually("it runs again", SOON, || supervisor.running().contains("a.service"));
 
-    // Another content under the same name is loaded anew.
+    // A unit is loaded again when its content changes.
     let other = "[Service]\nExecStart=/bin/sleep 5\n";
     world.put("a.service", other, "launched");
     eventually("it has the new content", SOON, || {
@@ -100,7 +100,7 @@ fn global_units_run_everywhere_and_a_drained_machine_runs_nothing() {
     assert_eq!(world.any().call("PUT", "/drain/m2", "").status, 204);
     eventually("m2 runs nothing", SOON, || world.machines[1].supervisor.running().is_empty());
     world.all_run(&units);
-    // What did not run on m2 was left alone.
+    // Units on machines other than m2 were not stopped.
     for machine in [0, 2] {
         let deeds = world.machines[machine].deeds_since(drained);
         assert!(deeds.iter().all(|deed| deed.what != What::Stopped), "{deeds:#?}");
@@ -109,7 +109,7 @@ fn global_units_run_everywhere_and_a_drained_machine_runs_nothing() {
     eventually("its global units are back", SOON, || {
         world.runners("agent.service").len() == 3 && world.runners("zoned.service") == [0, 1]
     });
-    // Metadata at run time decides too.
+    // Metadata that is set at run time also affects placement.
     let patch = r#"[{"op":"replace","path":"/m1/metadata/zone","value":"z9"}]"#;
     assert_eq!(world.any().call("PATCH", "/machines", patch).status, 204);
     eventually("it left m1", SOON, || equal!(world.runners("zoned.service"), [1]));
@@ -168,8 +168,8 @@ fn a_unit_that_moves_starts_only_after_it_has_stopped() {
     let old = &world.machines[from];
     let new = &world.machines[1 - from];
     eventually("it is told of", SOON, || world.state_is("a.service", &old.id, "active"));
-    // The machine that is to let go of it stands still: longer than a leader's lease, so that somebody
-    // decides, and not so long that the machine is given up.
+    // Pause the machine that must stop the unit. The pause is longer than a leader's lease, so that a scheduler decides
+    // on the move, but too short for the machine to count as lost.
     old.pause();
     assert_eq!(new.call("PUT", &format!("/drain/{}", old.id), "").status, 204);
     std::thread::sleep(Duration::from_secs(5));

@@ -156,7 +156,7 @@ fn a_certificate_decides_what_its_holder_may_do() {
     }
     let refused = list("").expect("an answer");
     assert_eq!(refused.status, 403, "a client without a certificate gets nothing: {refused:?}");
-    // A stranger may trust our authority; it is not trusted for that.
+    // A client with a certificate from another CA is rejected, even though that client trusts our CA.
     for file in ["stranger.pem", "stranger-key.pem"] {
         std::fs::copy(theirs.dir().join(file), ours.dir().join(file)).expect("copies");
     }

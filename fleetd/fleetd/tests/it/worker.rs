@@ -104,13 +104,13 @@ fn a_worker_runs_its_units_and_leaves_the_cluster_to_managers() {
         assert_eq!(answer.status, 200, "{path}: {answer:?}");
     }
 
-    // A unit could read secrets, so the first one ends that.
+    // A unit could read secrets, so workers may no longer submit units once the swarm has a secret.
     let answer = create_secret(&world);
     assert_eq!(answer.status, 201, "{answer:?}");
     let answer = worker.put_json("/units/b.service", &body);
     assert!(answer.status == 403 && answer.message().contains("while the swarm has secrets"), "{answer:?}");
 
-    // What concerns the cluster, a manager does for it; nothing that is not its own.
+    // A manager performs cluster operations on the worker's behalf, but refuses changes that concern other machines.
     eventually("each machine's certificate is known, so that it can be revoked", SOON, || {
         let members = worker.call("GET", "/join/members", "");
         members.status == 200 && members.json()["members"].as_array().is_some_and(|all| all.len() == 3)

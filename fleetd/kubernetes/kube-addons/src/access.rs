@@ -22,7 +22,7 @@ pub(crate) async fn grant(client: &Client) {
     let mut reported = None;
     for object in objects() {
         while let Err(error) = set(client, &object).await {
-            // The caches report a server that is not there yet.
+            // An API server that is not reachable yet is not logged here, because the caches report it.
             if error.code().is_some() && std::mem::replace(&mut reported, error.code()) != error.code() {
                 tracing::warn!(%error, "could not grant access; trying again");
             }

@@ -64,7 +64,8 @@ pub(crate) fn plan(
                 for port in &service.spec.ports {
                     taken.insert((port.protocol.as_str(), port.port), owner(service));
                 }
-                // After a restart of the whole cluster the addresses will be the same again.
+                // If no node is usable, leave the status alone. After a restart of the whole cluster, the same
+                // addresses will return.
                 if addresses.is_empty() {
                     continue;
                 }
@@ -92,7 +93,8 @@ pub(crate) fn plan(
         }
         let current = service.status.load_balancer.ingress.iter().map(|ingress| ingress.ip.parse().ok());
         if !current.eq(floating.iter().chain(&desired).copied().map(Some)) {
-            // With `Proxy`, nodes add no rule for the address: its holder serves the port on all that it has.
+            // With `Proxy`, nodes add no rule for the floating address. The node that holds it serves the port on all
+            // its addresses.
             let floating = floating.iter().map(|ip| json!({"ip": ip.to_string(), "ipMode": "Proxy"}));
             let ingress: Vec<Value> =
                 floating.chain(desired.iter().map(|ip| json!({"ip": ip.to_string()}))).collect();
@@ -178,7 +180,7 @@ fn addresses(
         let endpoints = slices.iter().filter(|slice| slice.service_key() == key).flat_map(|it| &it.endpoints);
         let hosts: Vec<&String> = endpoints.filter(|it| it.is_serving()).map(|it| &it.node_name).collect();
         let is_host = |node: &&Node| hosts.contains(&&node.metadata.name);
-        // Without endpoints it keeps addresses, and with them its ports.
+        // A Service without endpoints uses all usable nodes, because it needs addresses to keep its claim on its ports.
         if usable.iter().any(is_host) {
             usable.retain(is_host);
         }

@@ -49,7 +49,7 @@ pub(crate) fn plan(
     };
     let mut plan = Vec::new();
     if !is_recorded("kube-dns") {
-        // Creating it twice is no conflict, but an address that is taken.
+        // Check first, because creating the Service twice fails with an address-in-use error rather than a conflict.
         let is_missing = services.get(dns_endpoints::SERVICE).is_none();
         let create = is_missing.then(|| Write::Create(SERVICES.into(), dns_service(dns_address)));
         plan.push(then_record(Vec::from_iter(create), "kube-dns", Some("created")));
@@ -63,8 +63,8 @@ pub(crate) fn plan(
         (None, false) if api.is_synced() => {
             plan.push(then_record(metrics_api(), "metrics-api", Some("created")))
         }
-        // metrics-server has taken over. Its manifest names no port, so `kubectl apply` has left ours in place. Without
-        // the record, our API returns when theirs is deleted.
+        // metrics-server has taken over. Its manifest names no port, so `kubectl apply` has left our port in place.
+        // Clear the record, so that our API is created again if metrics-server's is deleted.
         (Some(theirs), true) => {
             let reset =
                 || Write::Patch(format!("{API_SERVICES}/{API}"), json!({"spec": {"service": {"port": 443}}}));

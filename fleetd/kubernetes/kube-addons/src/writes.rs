@@ -59,7 +59,7 @@ impl Writer {
             let Err(error) = self.write(client, write).await else { continue };
             again = RETRY;
             let text = error_causes::with_causes(&error);
-            // Those two come from a cache that is behind.
+            // "Not found" and "conflict" are not logged, because they result from a stale cache.
             if !error.is_not_found() && !error.is_conflict() && !self.reported.contains_key(&text) {
                 tracing::warn!(error = %text, "could not write; trying again");
                 self.reported.insert(text, Instant::now());

@@ -162,13 +162,13 @@ pub fn kubeconfig(name: &str, server: &str, suffix: &str, [ca, cert, key]: [&str
 /// if it takes longer than a heartbeat.
 #[must_use]
 pub fn unit(program: Program, command: &[String]) -> String {
-    // Under memory pressure they outlast burstable pods, and kv (-999) outlasts them.
+    // Under memory pressure, these programs are killed after burstable pods but before kv (-999).
     let (after, oom_score) = match program {
         Program::ApiServer => ("kv.service", -998),
         Program::ControllerManager | Program::Scheduler => {
             ("kubernetes.service kube-apiserver.service", -900)
         }
-        // At a shutdown it ends before the engine stops the pods.
+        // At shutdown, this ordering stops kubelet before the engine stops the pods.
         Program::Kubelet => {
             ("kubernetes.service kube-apiserver.service docker.service rmachine-engine.service", -998)
         }

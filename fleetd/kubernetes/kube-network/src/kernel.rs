@@ -90,7 +90,7 @@ impl Kernel {
     }
 
     fn update_nodes(&mut self, objects: &Objects, problems: &mut BTreeSet<String>) -> Result<(), NetError> {
-        // The tunnel's port opens only behind its filter.
+        // Install the filter before the tunnel's port is opened.
         install(&mut self.nodes, nodes::guard(&self.settings, &objects.nodes, self.encrypt))?;
         let uplink = Uplink::find(self.settings.node_address)?;
         let ways = nodes::ways(&self.settings, uplink.subnet, &objects.nodes, problems);
@@ -101,7 +101,7 @@ impl Kernel {
         }
         let peers = nodes::peers(&ways, &objects.nodes, problems);
         let tunnel = own.map(|own| self.tunnel.set(uplink, own, peers)).transpose();
-        // Without the device nothing is sent at all.
+        // Without the tunnel device, traffic that should be encrypted is not sent at all.
         let mut entrance = Way::Unreachable;
         if let Ok(Some((key, way))) = tunnel {
             self.report.set(PUBLIC_KEY, &hex::encode(key));

@@ -108,7 +108,7 @@ fn follow(mut kernel: kernel::Kernel, mut caches: Caches) -> BoxFuture<'static, 
         let monitor = Monitor::new().ok();
         loop {
             let objects = Objects::latest(&mut caches);
-            // Until all have arrived, the rules of the previous process are the better ones.
+            // Keep the previous process's rules until all three caches are synced.
             if objects.nodes.is_synced() && objects.services.is_synced() && objects.slices.is_synced() {
                 let update = tokio::task::spawn_blocking(move || (kernel.update(&objects), kernel));
                 let checks;

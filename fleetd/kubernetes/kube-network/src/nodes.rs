@@ -41,7 +41,8 @@ pub(crate) fn ways(
     nodes: &Snapshot<Node>,
     problems: &mut BTreeSet<String>,
 ) -> Vec<(Subnet, Way)> {
-    // Without it the node's own calls would need a default route, and would come from that route's address.
+    // Without a route for the Service range, the node's own connections to Services would need a default route, and
+    // would use that route's source address.
     let mut ways = BTreeMap::from([(settings.services, Way::Uplink)]);
     if settings.cni {
         return ways.into_iter().collect();

@@ -56,7 +56,7 @@ pub(crate) fn table(settings: &Settings, proxy: &Proxy) -> Table {
                 cluster_ips.extend(frontend.address.map(Member::Address));
             }
         }
-        // An endpoint that was written by hand names no node, and may be here all the same.
+        // An endpoint that was written by hand names no node, but may still be on this node.
         let may_be_here = |target: &&Target| {
             target.is_local || proxy.own_range.is_none_or(|own| own.contains((*target.address.ip()).into()))
         };
@@ -78,7 +78,7 @@ fn add_fixed_chains(table: &mut Table, settings: &Settings) {
         vec![is_cluster_ip(), SourceIn(settings.pods, false), Mark(SERVICE_MARK)],
         vec![Dispatch(Key::DestinationAndPort, ADDRESSES.into())],
         vec![is_cluster_ip(), Goto(REFUSE.into())],
-        // The Service may be a moment away, and then the client's retransmission succeeds.
+        // Drop rather than refuse: the Service may appear in a moment, and the client's retransmission then succeeds.
         vec![DestinationIn(settings.services, true), Drop],
         vec![DestinationIn(loopback, false), DestinationIsLocal, Dispatch(Key::Port, NODE_PORTS.into())],
     ];
@@ -88,7 +88,7 @@ fn add_fixed_chains(table: &mut Table, settings: &Settings) {
     table.chain("output", Some(Hook::Output(PRIORITY)), vec![vec![Goto(SERVICES.into())]]);
     let masquerade = vec![
         vec![Redirected, Marked(SERVICE_MARK), Masquerade],
-        // A pod that is led to itself would drop a packet from its own address.
+        // If a Service routes a pod to itself, the pod would drop the packet because the source is its own address.
         vec![Redirected, InSet(Key::SourceAndDestination, HAIRPINS.into()), Masquerade],
     ];
     table.chain("postrouting", Some(Hook::Postrouting), masquerade);
@@ -113,7 +113,8 @@ impl Chains<'_> {
     fn external(&mut self) -> String {
         let anywhere = Goto(self.endpoints(false));
         let rules = if self.port.external_is_local {
-            // The policy is about callers from outside. A node's pods and programs must reach the Service in any case.
+            // `externalTrafficPolicy: Local` applies only to external clients. A node's pods and programs must reach
+            // the Service even without a local endpoint.
             vec![
                 vec![SourceIn(self.pods, true), anywhere.clone()],
                 vec![SourceIsLocal, Mark(SERVICE_MARK), anywhere],
@@ -139,7 +140,8 @@ impl Chains<'_> {
         let mut returning: Vec<Rule> = Vec::new();
         let mut new: Vec<Rule> = Vec::new();
         for (index, target) in targets.iter().enumerate() {
-            // Each takes its share of what the earlier ones left.
+            // Each target takes one in `remaining` of the connections that the earlier rules left, which gives equal
+            // shares.
             let remaining = (targets.len() - index) as u32;
             let mut rule = if remaining > 1 { vec![OneIn(remaining)] } else { Vec::new() };
             if let Some(timeout) = port.affinity {

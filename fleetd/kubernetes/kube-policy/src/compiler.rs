@@ -108,7 +108,7 @@ impl<'a> Compiler<'a> {
     }
 
     fn isolate(&mut self, address: Ipv4Addr, direction: Direction, policies: &[&'a Policy]) {
-        // A Service may lead a pod to itself.
+        // A Service may route a pod's connection back to the same pod.
         let mut rules =
             vec![(vec![Condition::Between(direction.peer(), address..=address)], Verdict::Accept)];
         if direction == Direction::Egress {
@@ -187,7 +187,7 @@ impl<'a> Compiler<'a> {
     fn selects_namespace(&self, policy: &Policy, peer: &Peer, namespace: &str) -> bool {
         match &peer.namespace_selector {
             Some(selector) => self.namespaces.get(namespace).is_some_and(|labels| selector.matches(labels)),
-            // A peer with no field that we know is of a later Kubernetes.
+            // A peer with none of the known fields comes from a later Kubernetes version, and selects nothing.
             None => peer.pod_selector.is_some() && namespace == policy.metadata.namespace,
         }
     }

@@ -161,7 +161,7 @@ pub(crate) async fn find(name: &str) -> Result<Option<Tagged>> {
         return Ok(Some(tagged));
     }
     let mut times = times.split(' ').filter_map(|time| time.parse::<i64>().ok());
-    // Unless the user has tagged it since.
+    // A copied image reports the tag time of its original, unless the user has tagged the copy since.
     if let Some(original) = times.next()
         && times.next().is_none_or(|copied| copied == tagged.time)
     {
@@ -229,7 +229,7 @@ async fn remove_unused_copies() {
             found => found.is_ok(),
         };
         if is_gone {
-            // The next copy is another chance.
+            // A failure is retried the next time that an image is copied.
             let _ = files::remove(&record(&id));
         }
     }

@@ -95,7 +95,7 @@ pub(crate) async fn remove() -> Result<()> {
         systemctl(&["stop", UNIT]).await?;
     }
     let erased = erase().await;
-    // Or the next upgrade would wait for this API server.
+    // Deregister this API server, because the next upgrade would otherwise wait for it.
     if let Ok(member) = Member::load()
         && member.is_manager
         && let Err(error) = Store::of(&member)?.report(member.node.address, None).await
@@ -115,7 +115,7 @@ pub(crate) async fn remove_from_within() -> Result<()> {
 /// pods.
 async fn erase() -> Result<()> {
     units::remove(&Program::ALL).await?;
-    // Without it, pods on this machine are another kubelet's.
+    // If the settings file is missing, any pods on this machine belong to another kubelet.
     let settings = format!("{DIRECTORY}/settings.json");
     let pods = if Path::new(&settings).exists() { pods::remove().await } else { Ok(()) };
     for path in [&format!("{DIRECTORY}/private"), &format!("{DIRECTORY}/programs"), RUN] {

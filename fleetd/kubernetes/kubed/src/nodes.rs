@@ -86,7 +86,8 @@ impl Nodes {
             let patch = node.and_then(|node| {
                 change(node, is_draining, manager.is_some()).or_else(|| annotate(node, addresses))
             });
-            // The name stays bound, so the Node of a removed machine is deleted again should its kubelet register.
+            // The node name stays bound to a removed machine, so its Node is deleted again if its kubelet registers
+            // again.
             if is_removed && node.is_some() {
                 self.client.delete(&path).await?;
                 tracing::info!(node = name, "node of a removed machine deleted");
@@ -122,7 +123,7 @@ impl Nodes {
         pods.retain(moves);
         for pod in pods.iter().map(|pod| &pod.metadata).filter(|pod| pod.deletion_timestamp.is_none()) {
             match self.client.evict(&pod.namespace, &pod.name).await {
-                // A disruption budget forbids it for now.
+                // A disruption budget forbids the eviction for now.
                 Err(error) if error.code() == Some(429) => {}
                 Err(error) => tracing::warn!(pod = pod.key(), %error, "pod could not be evicted"),
                 Ok(()) => {}

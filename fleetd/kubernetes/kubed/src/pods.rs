@@ -39,7 +39,7 @@ pub(crate) async fn remove() -> Result<()> {
 }
 
 async fn remove_pods() -> Result<()> {
-    // kv's client is the one that opens gRPC channels.
+    // kv's client is used here only to open a gRPC channel to the engine.
     let channel = kv_client::Client::new(kv_client::Config::new([format!("unix://{CRI_SOCKET}")]))?.channel();
     let mut engine = Grpc::new(channel);
     for sandbox in call(&mut engine, "ListPodSandbox", Sandbox::default()).await?.items {

@@ -66,7 +66,7 @@ pub(crate) async fn print() -> Result<()> {
 }
 
 async fn observe(status: &mut Status) -> Result<()> {
-    // Read first: the daemon writes them last.
+    // Read the notes before the other files, because the daemon writes the notes last.
     let notes = files::read(&path())?.and_then(|text| serde_json::from_str::<Notes>(&text).ok());
     let member = Member::load()?;
     let settings = files::load_cluster()?.map(|it| it.settings);
@@ -118,7 +118,7 @@ async fn observe(status: &mut Status) -> Result<()> {
     if daemon.is_none() && problems.is_empty() {
         problems.extend(node_problem(&member).await?.map(|reason| problem("node", &reason, false)));
     }
-    // While the API server starts, that is what the daemon waits for.
+    // While the API server starts, the daemon is only waiting for it, so the API server's problem is listed first.
     let is_first =
         |it: &Problem| it.part == Program::ApiServer.name() && !daemon.as_ref().is_some_and(|it| it.failed);
     let at = usize::from(problems.first().is_some_and(is_first));
@@ -186,7 +186,7 @@ async fn node_problem(member: &Member) -> Result<Option<String>> {
         let condition = node.status.conditions.iter().find(|it| it.r#type == "Ready");
         return Ok(Some(format!("it is not ready: {}", condition.map_or("", |it| &it.message))));
     }
-    // Pods are refused until it exists.
+    // Pods are refused until the default service account exists.
     let lacks_account =
         member.is_manager && client.get("/api/v1/namespaces/default/serviceaccounts/default").await.is_err();
     Ok(lacks_account.then(|| "the default service account does not exist yet".into()))

@@ -53,13 +53,13 @@ struct SwarmInfo {
 
 /// Publishes the node's description and keeps its lease alive. Never returns.
 pub(crate) async fn keep(agent: &Agent, client: &Client) {
-    // Counting first keeps a restart of the agent from freeing reservations for a moment.
+    // Count the reservations before announcing the node, so that a restart of the agent does not briefly free them.
     let (previous, counted) = tokio::join!(
         retry(|| stored(&agent.config.machine, client)),
         timeout(RETRY, reserved::count(&agent.engine)),
     );
     let (total, totals) = watch::channel(counted.ok().and_then(Result::ok).unwrap_or_default());
-    // What the previous agent announced serves until the engine answers.
+    // Use the description that the previous agent announced until the engine answers.
     let (latest, changes) = watch::channel(previous);
     let problem = watch::Sender::default();
     tokio::join!(

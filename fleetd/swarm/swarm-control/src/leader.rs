@@ -129,7 +129,8 @@ impl Leader {
 
     async fn try_pass(&mut self) -> Result<(), PassError> {
         let control = self.control.clone();
-        // An empty transaction marks the point before which all earlier writes lie.
+        // If the revision of the last write is unknown, an empty transaction yields a revision that covers all earlier
+        // writes.
         let written = match self.written {
             Some(revision) => revision,
             None => self.commit(Batch::default(), &mut 0).await?,
@@ -158,7 +159,7 @@ impl Leader {
         // Reports that arrive meanwhile share a pass, and planning takes at most a third of a processor.
         self.rest_until = began + 3 * began.elapsed();
         self.reserved = ledger.with(Holder::Tasks, &plan.reserved).held_by_others(Holder::Units);
-        // Keys go first: a task that starts may need them.
+        // Publish the machines' public keys first, because a starting task may need them.
         let mut all = key_batches(&mirror);
         all.extend(batches(&mirror.state, &homes, plan.steps));
         (all, mirror.serial)

@@ -126,7 +126,7 @@ impl Control {
             return Ok(true);
         }
         let serial = until_answered(|| self.client.get(keys::SERIAL)).await?;
-        // After another manager's write, the outcome stays unknown.
+        // If another manager has written since, the outcome of this transaction stays unknown.
         if serial.is_some_and(|pair| pair.value == mark) { Ok(true) } else { Err(unanswered) }
     }
 
@@ -142,12 +142,12 @@ impl Control {
             self.client.lock(&format!("{}lock/{machine}", keys::ROOT), &lease).await.map(|_| lease)
         };
         let lease = match tokio::time::timeout(DEADLINE, locking).await.map_err(unavailable)? {
-            // A full store takes no promotion either.
+            // A full store cannot grant the lock. It cannot record a promotion either, so continue without the lock.
             Err(error) if error.kind() == Some(ErrorKind::NoSpace) => return work.await,
             lease => lease.map_err(store_error)?,
         };
         let outcome = work.await;
-        // Otherwise it expires.
+        // If revoking fails, the lease expires by itself.
         let _ = tokio::time::timeout(DEADLINE / 10, lease.revoke()).await;
         outcome
     }
@@ -180,7 +180,8 @@ impl Control {
             for chunk in assignments.chunks(OPS_PER_TXN) {
                 self.client.txn(Txn::new().then(chunk.to_vec())).await.map_err(store_error)?;
             }
-            // No serial makes the next read wait for it.
+            // The serial key is deleted, so the next read would not wait for this change. Wait for the change here
+            // instead.
             let revision = response.header.unwrap_or_default().revision;
             let _ = tokio::time::timeout(DEADLINE / 10, self.catch_up(revision)).await;
         }

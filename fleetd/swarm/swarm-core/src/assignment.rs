@@ -19,7 +19,8 @@ pub(crate) fn of(state: &State, task: &TaskRecord) -> Assignment {
         aliases: network.aliases.clone(),
         driver_options: network.driver_opts.clone(),
     };
-    // The templates expanded when the task was placed. If they no longer do, its container exists already.
+    // The templates expanded successfully when the task was placed. If expansion fails now, the task's container exists
+    // already.
     let container = container(state, task).unwrap_or_else(|_| unexpanded(task));
     Assignment {
         task_id: task.id.clone(),

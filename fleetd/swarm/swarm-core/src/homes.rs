@@ -154,7 +154,8 @@ pub(crate) fn changes(state: &State, homes: &Homes, date: Timestamp) -> HomeChan
         .partition(|(_, home)| state.nodes.contains_key(&home.present.machine));
     unused.sort_by_key(|(_, home)| home.since);
     unused.truncate(unused.len().saturating_sub(MAX_UNUSED));
-    // A service that is only scaled down must still learn that its data is gone.
+    // Keep a home on a removed node while its service exists. A service that is only scaled down must still learn that
+    // its data is gone.
     let gone = gone.into_iter().filter(|(_, home)| !state.services.contains_key(&home.service_id));
     changes.extend(unused.into_iter().chain(gone).map(|(key, _)| (key.clone(), None)));
     changes
@@ -178,7 +179,7 @@ fn updated(state: &State, known: Option<&Home>, task: &TaskRecord, date: Timesta
         it.machine != *machine || it.volumes.keys().any(|source| !present.volumes.contains_key(source))
     });
     if former.len() > MAX_FORMER {
-        // The first has the original data.
+        // Keep the first location, which has the original data.
         former.remove(1);
     }
     Some(Home { present, former, service_id: task.service_id.clone(), since: date })

@@ -107,7 +107,7 @@ fn authenticate(terminal: &mut Terminal, line: &str) -> io::Result<Option<String
             alarm::cancel();
             return Ok(Some(name));
         }
-        // Without the name, which may be a password typed at the wrong prompt.
+        // The user name is not logged, because it may be a password typed at the wrong prompt.
         eprintln!("failed login on {line}");
         thread::sleep(DELAY.saturating_sub(start.elapsed()));
         terminal.print("Login incorrect\n\n")?;
@@ -121,7 +121,7 @@ fn shell(terminal: Terminal, user: &User, term: &str) -> Result<Command> {
     let groups = passwd_file::group_list(&group, &user.name, user.gid);
     let terminal = terminal.hand_over(user.uid, user.gid)?;
     setgroups(&groups.into_iter().map(Gid::from_raw).collect::<Vec<_>>())?;
-    // Not by `Command::uid`, which would drop the groups again.
+    // `Command::uid` is not used, because it would drop the supplementary groups again.
     nix::unistd::setgid(user.gid.into())?;
     nix::unistd::setuid(user.uid.into())?;
     let shell = user.login_shell();

@@ -27,7 +27,7 @@ impl Terminal {
     /// Opens `path` as the controlling terminal. The processes of previous users lose their access to the terminal, so
     /// that they cannot read a password from it.
     pub(crate) fn take(path: &Path, speed: Option<BaudRate>) -> io::Result<Self> {
-        // A service leads its session already.
+        // An error is ignored, because a process that runs as a service is already a session leader.
         let _ = nix::unistd::setsid();
         let earlier = control(path)?;
         fchown(&earlier, Some(0), Some(0))?;

@@ -69,7 +69,7 @@ pub(crate) fn run(options: Options) -> Result<ExitCode> {
     }
     let plan = Plan::new(&caller.name, &settings, options)?;
 
-    // Each session shares this lock, so the last one to end gets it alone.
+    // Each session holds a shared lock on this file, so only the last session to end can lock it exclusively.
     let directory = home.join(".cache/toolbox");
     let sessions =
         fs::create_dir_all(&directory).and_then(|()| File::create(directory.join(&plan.container)));
@@ -77,7 +77,7 @@ pub(crate) fn run(options: Options) -> Result<ExitCode> {
     sessions.lock_shared()?;
     plan.start()?;
     let mut client = plan.exec().spawn().context("cannot run docker")?;
-    // These end the client. The container is still to be stopped then.
+    // These signals end the docker client. Block them in this process, which must still stop the container afterwards.
     SigSet::from_iter([Signal::SIGINT, Signal::SIGHUP]).thread_block()?;
     let status = client.wait();
     sessions.unlock()?;
@@ -131,7 +131,8 @@ impl Plan {
         for (bind, mode) in writable.chain(read_only) {
             let (source, target) = bind.split_once(':').unwrap_or((bind.as_str(), bind.as_str()));
             ensure!(source.starts_with('/'), "the path to bind must be absolute: {bind}");
-            // Flatcar's default lists the root and parts of it, which are there anyway.
+            // Flatcar's default settings bind the host's root and parts of it under `/media/root`, where they are
+            // already mounted.
             if target != format!("/media/root{}", source.trim_end_matches('/')) {
                 volumes.push(format!("--volume={source}:{target}:{mode}"));
             }

@@ -49,7 +49,7 @@ impl Binds {
 
     pub(crate) fn ring(&self) {
         if let Some(doorbell) = &self.doorbell {
-            // If it is full, the thread wakes anyway.
+            // If the channel is full, a wake-up is already pending.
             let _ = doorbell.try_send(());
         }
     }
@@ -157,7 +157,7 @@ fn create_target(target: &Path, is_directory: bool) -> io::Result<()> {
 }
 
 fn unbind(target: &str) {
-    // It may be gone already, with a mount around it.
+    // The bind may already have been unmounted together with an enclosing mount.
     let _ = umount2(target, MntFlags::MNT_DETACH);
 }
 

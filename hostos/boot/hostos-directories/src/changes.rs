@@ -32,12 +32,12 @@ pub(crate) fn follow(target: &str) -> SyncSender<PathBuf> {
             let path = target.join(path);
             if touch(&path) == Err(ErrorKind::NotFound) {
                 thread::sleep(FORGOTTEN);
-                // By now it may really be gone.
+                // An error is ignored, because the file may really have been deleted by now.
                 let _ = touch(&path);
             }
         }
     };
-    // Without the thread files are served as well.
+    // If the thread cannot be started, files are still served.
     let _ = thread::Builder::new().name("changes".into()).spawn(pass_on);
     sender
 }

@@ -76,7 +76,7 @@ fn watch(command_line: &str) -> io::Result<()> {
         }
         look_after_new(&mut served, &decided);
     }
-    // Outside of a unit nothing waits for it.
+    // An error is ignored, because outside a unit nothing waits for the notification.
     let _ = sd_notify::notify(&[NotifyState::Ready]);
     loop {
         // The kernel learns a port's name a moment after it has made the device.

@@ -22,7 +22,8 @@ pub(crate) fn attach(wanted: &Mount) -> Result<File, String> {
     let target = Path::new(&wanted.target);
     detach(&wanted.target);
     make_mount_point(target).map_err(|error| not_created(target, &error))?;
-    // The server refuses writes to a read-only one. The kernel would refuse the notices of changes too.
+    // The server refuses writes to a read-only directory. `MS_RDONLY` is not used, because the kernel would then refuse
+    // the change notifications too.
     let flags = MsFlags::MS_NOSUID | MsFlags::MS_NODEV | MsFlags::MS_NOATIME;
     let options = format!("fd={},rootmode=40000,user_id=0,group_id=0,allow_other", fuse.as_raw_fd());
     mount(Some(wanted.source.as_str()), target, Some(KIND), flags, Some(options.as_str()))
@@ -55,7 +56,8 @@ pub(crate) fn detach(target: &str) {
         })
     };
     while is_ours() {
-        // Forcing fails pending requests, which an invalidation that keeps the device open may be waiting for.
+        // `MNT_FORCE` aborts pending requests. An invalidation may be waiting for one of them, and would keep the FUSE
+        // device open.
         if umount2(target, MntFlags::MNT_DETACH | MntFlags::MNT_FORCE).is_err() {
             return;
         }
@@ -93,7 +95,7 @@ pub(crate) fn unescape(mount_point: &str) -> String {
 }
 
 pub(crate) fn make_mount_point(target: &Path) -> io::Result<()> {
-    // A link of the image's root may lead to where nothing is yet.
+    // A symlink in the image's root directory may point to a directory that does not exist yet.
     if let Some(Component::Normal(first)) = target.components().nth(1) {
         let first = Path::new("/").join(first);
         if let Ok(link_target) = fs::read_link(&first) {

@@ -49,10 +49,11 @@ fn serve(mut port: Port, decided: &Sender<()>) -> io::Result<()> {
     match attach(&mount) {
         Ok(fuse) => {
             println!("{source} is mounted on {target}");
-            // The start is over, or it counts what is decided.
+            // During start-up, the main thread counts the finished mount attempts. Afterwards, this message is not
+            // needed.
             let _ = decided.send(());
             let result = relay(&mut port, &fuse, &changes::follow(target));
-            // Without the file the kernel fails what still waits.
+            // Closing the FUSE device makes the kernel fail all pending requests.
             drop(fuse);
             detach(target);
             println!("{source} is not mounted any more: {}", reason(&result));
@@ -61,7 +62,7 @@ fn serve(mut port: Port, decided: &Sender<()>) -> io::Result<()> {
             eprintln!("{source} is not mounted: {reason}");
             port.write_all(&own_message(OPCODE_REFUSED, &reason))?;
             let _ = decided.send(());
-            // Nothing changes until the workstation begins anew.
+            // The mount is not tried again until the workstation begins a new session.
             let _ = drain(&mut port);
         }
     }
@@ -77,7 +78,7 @@ fn reason(result: &io::Result<()>) -> String {
 
 fn own_message(opcode: u32, text: &str) -> Vec<u8> {
     let mut message = vec![0; 40];
-    // An older server replies to what it does not know; the kernel has no request of this number.
+    // An older server replies to unknown opcodes, so use a request id that matches none of the kernel's requests.
     message[15] = 0x7f;
     message.extend_from_slice(text.as_bytes());
     message.truncate(LARGEST_MESSAGE);
@@ -103,7 +104,7 @@ fn relay(port: &mut Port, mut fuse: &File, changes: &SyncSender<PathBuf>) -> io:
     thread::Builder::new().spawn(move || names.iter().for_each(|notice| drop(kernel.write(&notice))))?;
     port.write_all(&own_message(OPCODE_CAN_INVALIDATE, ""))?;
     let mut request = vec![0; LARGEST_MESSAGE + END.len()];
-    // What of the request the port has still to take.
+    // The part of `request` that has yet to be written to the port.
     let mut left = 0..0;
     loop {
         let wanted = |on: bool, flag| if on { flag } else { PollFlags::empty() };
@@ -129,13 +130,13 @@ fn relay(port: &mut Port, mut fuse: &File, changes: &SyncSender<PathBuf>) -> io:
                     request[length..length + END.len()].copy_from_slice(&END);
                     left = 0..length + END.len();
                 }
-                // It was interrupted before it could be read.
+                // The request was interrupted before it could be read.
                 Err(error)
                     if matches!(
                         error.kind(),
                         ErrorKind::WouldBlock | ErrorKind::Interrupted | ErrorKind::NotFound
                     ) => {}
-                // It was unmounted.
+                // The filesystem was unmounted.
                 Err(error) if error.raw_os_error() == Some(nix::errno::Errno::ENODEV as i32) => return Ok(()),
                 Err(error) => return Err(error),
             }
@@ -153,7 +154,7 @@ fn answer(message: &[u8], mut fuse: &File, changes: &SyncSender<PathBuf>) -> io:
         return Err(io::Error::other("another server took over"));
     }
     if unique == [0; 8] && code == NOTICE_CHANGED.to_le_bytes() {
-        // When so much changes at once, a program that watches has seen enough.
+        // If the queue is full, drop the notification. A program that watches for changes gets plenty of others.
         let _ = changes.try_send(PathBuf::from(OsStr::from_bytes(&message[16..])));
         return Ok(());
     }

@@ -54,7 +54,7 @@ pub(crate) fn follow() -> io::Result<()> {
 
 /// Reports readiness, which allows the engine to start.
 fn ready() {
-    // Outside of a unit nothing waits for it.
+    // An error is ignored, because outside a unit nothing waits for the notification.
     READY.call_once(|| drop(sd_notify::notify(&[NotifyState::Ready])));
 }
 

@@ -59,7 +59,7 @@ pub(crate) async fn watch(reporter: &Reporter, mut disk: Option<StateDisk>, slee
                 let spare = Arc::clone(&copier.spare);
                 let reporter = reporter.clone();
                 let remote = remote.clone();
-                // It waits for a disk that may hang, and for an administrator.
+                // `retire` gets its own thread, because it may block on a hanging disk or wait for an administrator.
                 thread::spawn(move || retire(&disk, &found, &spare, &reporter, &remote));
             } else if is_new {
                 reporter.warn(format!("the disk of {}; `dmesg` shows them", found.describe()));
@@ -125,7 +125,7 @@ impl Copier {
 fn retire(disk: &StateDisk, found: &Damaged, spare: &Spare, reporter: &Reporter, remote: &Remote) {
     let start = Instant::now();
     let cause = format!("the disk of {}, so the machine is out of service", found.describe());
-    // First, so that the daemons take their containers with them.
+    // Record the failure first, so that the daemons see it and stop their containers when they exit.
     record(&cause);
     remote.stop(units::FLEET);
     keep_logins(spare, reporter);
@@ -173,7 +173,7 @@ fn objection(repairs: bool, is_marked: bool, since_check: Option<Duration>) -> O
 }
 
 fn keep_logins(spare: &Spare, reporter: &Reporter) {
-    // Older kernels go on reading.
+    // Older kernels can still read from the failed filesystem, and the spare copy is then not needed.
     if fs::read("/etc/machine-id").is_err()
         && let Err(error) = spare.mount()
     {
@@ -206,7 +206,7 @@ fn a_disk_that_keeps_failing_causes_one_restart_a_day_at_most() {
     assert_eq!(objection(true, true, None), None);
     assert!(objection(true, true, Some(PROBATION / 2)).is_some());
     assert_eq!(objection(true, true, Some(PROBATION)), None);
-    // The next boot would not know of this one.
+    // If the disk is not marked as damaged, the next boot would not know of this failure.
     assert!(objection(true, false, None).is_some());
     assert!(objection(false, true, None).is_some());
 }

@@ -171,7 +171,8 @@ impl Connection {
             if line.starts_with(WELCOME) {
                 return Ok(connection);
             }
-            // Any other line but the question for a word of ours is a no.
+            // `DATA` is the server's challenge, which the handshake has already answered. Any other line is a
+            // rejection.
             if line.trim() != "DATA" {
                 let refused = format!("{}: it does not take this user: {}", socket.display(), line.trim());
                 return Err(io::Error::new(io::ErrorKind::PermissionDenied, refused));
@@ -218,7 +219,7 @@ impl Connection {
         let rule =
             format!("type='signal',sender='{}',path_namespace='{}'", SYSTEMD.destination, SYSTEMD.path);
         self.call_method(BUS, "AddMatch", &[Argument::Text(&rule)]).await?;
-        // It sends no signals to the bus until a client subscribes.
+        // systemd sends no signals to the bus until a client subscribes.
         self.call("Subscribe", &[]).await.map(drop)
     }
 

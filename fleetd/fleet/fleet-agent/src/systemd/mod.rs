@@ -92,10 +92,10 @@ impl UnitManager for SystemdManager {
             Ok(Ok(()) | Err(CallError::NoSuchUnit(_))) => {}
             Ok(Err(error)) => return Err(error.into()),
         }
-        // It was not linked.
+        // A refusal means that the unit was not linked, and is ignored.
         let disabled = systemd.call("DisableUnitFiles", &[Texts(&[name.as_str()]), RUNTIME]).await;
         disabled.map(drop).or_else(CallError::unless_refused)?;
-        // It has not failed, or is not known any more.
+        // A refusal means that the unit has not failed or is no longer known, and is ignored.
         let reset = systemd.call("ResetFailedUnit", &[Text(name.as_str())]).await;
         reset.map(drop).or_else(CallError::unless_refused)?;
         let _ = std::fs::remove_file(self.path(name));
@@ -105,7 +105,7 @@ impl UnitManager for SystemdManager {
 
     async fn start(&mut self, name: &UnitName, _fence: i64) -> Result<(), ManagerError> {
         let mut systemd = self.ways.open().await?;
-        // A crash loop, also that of a dependency, may have used up its start limit.
+        // A crash loop of the unit or of a dependency may have used up the unit's start limit.
         let reset = systemd.call("ResetFailedUnit", &[Text(name.as_str())]).await;
         reset.map(drop).or_else(CallError::unless_refused)?;
         systemd.call("StartUnit", &[Text(name.as_str()), MODE]).await?;
@@ -124,7 +124,7 @@ impl UnitManager for SystemdManager {
         let asked: Vec<&str> = names.iter().map(UnitName::as_str).collect();
         let answer = self.ways.open().await?.call("ListUnitsByNames", &[Texts(&asked)]).await?;
         let listed = listed(&answer).map_err(CallError::from)?;
-        // It leaves out names that it finds invalid; the others come in the order they were named.
+        // systemd omits names that it considers invalid, and lists the other units in the requested order.
         if listed.len() == names.len() {
             return Ok(listed);
         }
@@ -192,7 +192,7 @@ impl UnitManager for SystemdManager {
 
     async fn changed(&mut self) -> Result<(), ManagerError> {
         let Some(heard) = &mut self.heard else {
-            // Whatever changed before was not heard.
+            // Changes before the subscription were missed, so report a change at once.
             self.heard = Some(self.listen().await?);
             return Ok(());
         };

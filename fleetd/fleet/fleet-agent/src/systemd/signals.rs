@@ -28,7 +28,8 @@ pub(super) fn parse_signal(signal: &Message) -> Signal {
         }),
         "JobRemoved" => ended(signal).map(|job| job.unit),
         "Reloading" => return Signal::All,
-        // UnitNew and UnitRemoved too: systemd sends both whenever the state of a stopped unit is queried.
+        // This also ignores UnitNew and UnitRemoved, which systemd sends whenever the state of a stopped unit is
+        // queried.
         _ => return Signal::Nothing,
     };
     unit.map_or(Signal::All, Signal::Unit)

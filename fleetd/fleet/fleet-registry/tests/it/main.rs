@@ -100,7 +100,7 @@ async fn a_deposed_scheduler_writes_nothing() -> Result<(), RegistryError> {
     let first = registry.lead("first", Duration::from_secs(30)).await?;
     registry.apply_moves(&[Move { unit: a.clone(), from: None, to: to("m1") }], &first).await?;
     assert_eq!(registry.leader().await?.as_deref(), Some("first"));
-    // The store takes the lead away, as it does when a lease runs out, and the first does not know.
+    // Take the leadership away without the first scheduler's knowledge, as happens when its lease expires.
     let client =
         kv_client::Client::new(kv_client::Config::new([etcd.endpoint().to_owned()])).expect("a client");
     client.delete_prefix(registry.keys().scheduler()).await.expect("the store answers");

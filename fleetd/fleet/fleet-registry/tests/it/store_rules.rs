@@ -61,7 +61,8 @@ fn a_worker_may_do_with_each_key_what_its_daemon_needs() {
     }) {
         assert_eq!(may(worker, &keys.text(&key)), should(&key), "{key:?}");
         assert_eq!(may(READ_ONLY, &keys.text(&key)), (should(&key).0, false), "{key:?}");
-        // One read shows the fleet to workers too: it must hold nothing that is closed to them.
+        // Workers also fetch the fleet with a single range read, so the range must contain no key that they may not
+        // read.
         let (first, end) = keys.fleet();
         let text = keys.text(&key);
         let is_in_fleet = first <= text && text < end;

@@ -98,7 +98,7 @@ impl EngineSocket {
         if keys.is_locked() {
             tracing::warn!("this manager is locked; waiting for `docker swarm unlock`");
             self.enter(Phase::Locked).await;
-            // It would only fail again and again.
+            // While the keys are locked, the store would only fail repeatedly.
             if let Err(error) = services::stop_store().await {
                 tracing::warn!(error = format!("{error:#}"), "could not stop the store");
             }
@@ -164,7 +164,7 @@ impl EngineSocket {
     }
 
     async fn erase(&self) -> Result<()> {
-        // Engine and updater take a machine with these sockets for a member.
+        // The engine and the updater treat the machine as a cluster member while these sockets exist.
         for socket in self.directory.iter().map(|it| it.join(SOCKET)).chain([FLEET_SOCKET.into()]) {
             let _ = std::fs::remove_file(socket);
         }

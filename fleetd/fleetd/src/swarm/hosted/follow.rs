@@ -174,7 +174,7 @@ impl Follower {
 
     async fn follow_roots(&self, node: &Node) -> Result<Credentials> {
         let roots = match node.membership.cluster.roots().await {
-            // Managers of an older release publish none.
+            // Managers of an older release publish no root certificates.
             Err(_) if !self.keys.is_rotating() => Vec::new(),
             roots => roots?,
         };

@@ -90,7 +90,7 @@ pub(crate) fn complete(mut config: Config) -> Config {
 /// has failed.
 pub(crate) async fn depart(config: &Config, session: &Session) {
     let Some(node) = &session.node else { return };
-    // Where rmachine named the service, no control group is needed to find it.
+    // If rmachine configured the service, its name is known and need not be read from the control group.
     let job = match "fleet.service".parse() {
         Ok(service) if is_managed(config) => sign_off::job_of(config, service).await,
         _ => sign_off::own_job(config).await,

@@ -111,7 +111,7 @@ impl Daemon {
         let mut record = node.record().await?;
         record.swarm.spec = spec::merge(request, record.swarm.spec.clone())?;
         record.update_unlock_key(node.membership.data_key()?, false);
-        // Even without a change, so that clients see a new version.
+        // Save the record even if it is unchanged, so that clients see a new version.
         node.membership.cluster.save(&record).await?;
         running.follow_lock().await?;
         self.settle(slot).await.map(|()| id)
@@ -131,7 +131,7 @@ impl Daemon {
             .collect::<Result<_>>()
             .map_err(bad_request)?;
         let addresses = Addresses::resolve(&request).await.map_err(bad_request)?;
-        // A port that is taken must show before the swarm learns of this node.
+        // Detect a port that is already in use before the swarm learns of this node.
         drop(listen(addresses.listen).await?);
         let id = swarm_node::new_id();
         let names = [addresses.advertise.ip().to_string()];

@@ -44,7 +44,7 @@ struct Daemon {
 pub(crate) async fn serve(directories: Directories, kvd: PathBuf) -> Result<()> {
     let mut signals = Signals::listen()?;
     let listener = crate::api::bind_unix(&directories.run.join("node.sock")).await?;
-    // A killed predecessor has left its copies of the keys.
+    // If the previous daemon was killed, it has left its copies of the keys behind.
     directories.conceal()?;
     let daemon = Arc::new(Daemon {
         directories,
@@ -53,7 +53,7 @@ pub(crate) async fn serve(directories: Directories, kvd: PathBuf) -> Result<()> 
         running: Mutex::default(),
     });
     let handler = Arc::clone(&daemon);
-    // Ends with the process: the engine takes its connection's end for that.
+    // The server runs until the process exits, because the engine treats a closed connection as the end of the process.
     tokio::spawn(socket::serve(listener, move |request| Arc::clone(&handler).route(request)));
     tokio::select! {
         () = daemon.maintain() => {}
@@ -70,7 +70,7 @@ pub(crate) async fn serve(directories: Directories, kvd: PathBuf) -> Result<()> 
 impl Daemon {
     async fn route(self: Arc<Self>, request: Request<Bytes>) -> Result<Reply> {
         if request.method() == Method::POST && request.uri().path().starts_with("/swarm/") {
-            // Finished also when the client goes away.
+            // The change runs in its own task, so that it finishes even if the client disconnects.
             return tokio::spawn(async move { self.change(request).await }).await?;
         }
         socket::route(self.phase.subscribe(), request).await
@@ -85,7 +85,7 @@ impl Daemon {
             "/swarm/unlock" => self.unlock(slot, decode(request.body())?).await?,
             _ => {
                 let reply = socket::route(self.phase.subscribe(), request).await?;
-                // An update of autolock is on this manager's disk when the client hears of it.
+                // A change to autolock must be on this manager's disk before the client gets the reply.
                 if let Some(running) = slot {
                     running.follow_lock().await?;
                 }

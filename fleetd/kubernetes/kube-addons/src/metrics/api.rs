@@ -84,7 +84,7 @@ impl Api {
         let mut usage = self.usage.lock().await;
         self.scrape(nodes, &mut usage).await;
         let item = |(node, metadata): &(String, Metadata)| {
-            // Only the pod's own node is believed.
+            // Only the node that runs a pod is trusted to report the pod's usage.
             let (_, usage) = usage.get(node)?;
             let mut item = if selection.is_pods { usage.pod(metadata) } else { usage.node() }?.clone();
             item["apiVersion"] = VERSION.into();

@@ -54,7 +54,7 @@ pub(crate) async fn keep_directories(
 fn reconcile(volumes: &Snapshot<PersistentVolume>, node: &str, root: &Path) -> (String, bool) {
     let mut own: Vec<_> =
         volumes.iter().filter(|it| is_ours(it) && it.metadata.annotation(NODE) == node).collect();
-    // Pods wait for new directories, and deleting may take long.
+    // Handle deletions last, because they may be slow and pods are waiting for the new directories.
     own.sort_by_key(|volume| is_discarded(volume));
     let mut deleted = Vec::new();
     let mut has_failed = false;
@@ -90,7 +90,7 @@ fn create(root: &Path, path: &Path) -> io::Result<()> {
         return Ok(());
     }
     DirBuilder::new().recursive(true).mode(0o700).create(root)?;
-    // kubelet must not find it before it has its mode.
+    // Use a temporary name, so that kubelet does not find the directory before its mode is set.
     let new = root.join(".new");
     fs::create_dir_all(&new)?;
     fs::set_permissions(&new, Permissions::from_mode(0o777))?;

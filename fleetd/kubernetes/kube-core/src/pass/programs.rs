@@ -42,7 +42,7 @@ impl Pass {
         };
         self.end_turn()?;
         let waiting = blocked.or(self.upgrade_clients(desired)?);
-        // Without an API server they would only fail.
+        // Without an API server, the remaining programs would only fail.
         let version = match self.node.running.kubelet {
             Some(version) if self.node.reaches_api => version,
             _ => return Ok(waiting.or_else(|| Some("no API server is ready".into()))),
@@ -68,7 +68,8 @@ impl Pass {
         if let Err(reason) = rollout::check_api_servers(desired, &view.api_servers) {
             return Ok(Some(reason));
         }
-        // kv does not list a server that has never been ready, which still needs its files.
+        // Check this node's API server separately. If it has never been ready, kv does not list it, but it still needs
+        // its files.
         if self.node.running.api_server.is_some_and(|version| version != desired) {
             return Ok(Some(format!("its API server has yet to go to {desired}")));
         }
@@ -107,7 +108,7 @@ impl Pass {
         }
         if self.require(Step::Probe(self.address))? {
             self.require(Step::FinishStart)?;
-            // First, since the report wakes the managers that wait for the turn.
+            // End the turn before reporting, since the report wakes the managers that wait for the turn.
             self.end_turn()?;
             if !is_reported {
                 self.require(Step::ReportReady(version))?;
@@ -138,7 +139,8 @@ impl Pass {
         }
         if self.view().is_some_and(|view| view.managers != [self.address]) {
             let step = if self.has_turn() { Step::KeepTurn } else { Step::TakeTurn };
-            // A kv that is full grants no turn, and only an API server can delete what fills it.
+            // A server that is not ready restarts even if the request for a turn fails. A full kv grants no turn, and
+            // only an API server can delete the data that fills it.
             let is_granted = if is_serving { Some(self.require(step)?) } else { self.attempt(step)? };
             match is_granted {
                 Some(false) if is_serving => {

@@ -79,7 +79,8 @@ impl Admission {
             format!("/apis/networking.k8s.io/v1/namespaces/{}/networkpolicies", escape(&claim.namespace));
         let current: Snapshot<Watched<Policy>> = match self.client.list(&path).await {
             Ok(policies) => policies.into_iter().collect(),
-            // A worker that is upgraded before all managers has no access yet, and continues as it was.
+            // A worker that is upgraded before all the managers are may not read policies yet. It continues without
+            // enforcing them.
             Err(error) if error.code() == Some(403) && self.has_never_enforced() => return Ok(()),
             Err(error) => return Err(with_causes(&error)),
         };
@@ -91,7 +92,7 @@ impl Admission {
         if current.iter().next().is_none() {
             return Ok(());
         }
-        // The UDP flows of the address's last holder count as established.
+        // Forget the UDP flows of the previous pod with this address, which would otherwise count as established.
         let address = claim.address;
         let forget =
             move || conntrack::forget(false, |it| it.client.ip() == address || it.server.ip() == address);
@@ -118,7 +119,7 @@ fn check(outcome: &Outcome, claim: &Claim, current: &Snapshot<Watched<Policy>>) 
 }
 
 fn listen(path: &Path) -> io::Result<UnixListener> {
-    // If an earlier process's socket stays, binding reports it.
+    // If an earlier process's socket cannot be removed, `bind` reports an error.
     let _ = std::fs::remove_file(path);
     let listener = UnixListener::bind(path)?;
     std::fs::set_permissions(path, Permissions::from_mode(0o600))?;

@@ -97,7 +97,8 @@ impl Enforcer {
             return installed.heal();
         }
         self.state = State::Unknown;
-        // At the moment of a replacement, a packet could pass the new hooks too early and the old ones too late.
+        // The interim table filters during the replacement. Otherwise a packet could pass the new hooks before they are
+        // active, and reach the old hooks after they are gone.
         let mut interim = Installed::new(INTERIM_TABLE);
         let mut installed = Installed::new(TABLE);
         interim.apply(table.clone())?;

@@ -17,7 +17,7 @@ pub(super) fn of(filter: Filter, own_range: Subnet) -> Table {
     let dispatch = |key, map: &str| vec![vec![Established, Accept], vec![Dispatch(key, map.into())]];
     let mut ingress = dispatch(Key::Destination, "servers");
     if !filter.ingress.is_empty() {
-        // Multicasts and broadcasts would reach isolated pods without having their address.
+        // Drop multicasts and broadcasts, which would reach isolated pods without being addressed to them.
         let groups = [Subnet::new(Ipv4Addr::new(224, 0, 0, 0), 3), Subnet::new(own_range.last(), 32)];
         ingress.extend(groups.map(|group| vec![OutputIs(BRIDGE, true), DestinationIn(group, true), Drop]));
     }

@@ -16,7 +16,8 @@ type Publish<'a> = &'a dyn Fn(&[&Service]);
 pub(crate) fn check(rig: &Rig, publish: &dyn Fn(&[Service])) {
     let round = Cell::new(100);
     let publish = |services: &[&Service]| {
-        // Changes arrive in order, so a new Service with its slice marks the end.
+        // Changes arrive in order, so append a marker Service. Once the marker answers, the earlier changes have been
+        // applied.
         let number = round.replace(round.get() + 1);
         let last = Service::new(&format!("z{number}"), number, &[endpoint(&rig.pods[0], "a")]);
         let address = format!("10.96.0.{number}:80");
@@ -58,7 +59,7 @@ fn cluster_ips(rig: &Rig, publish: Publish<'_>) {
     for (to, name) in [("10.96.0.1:80", "a1"), ("10.96.0.2:80", "b1"), ("10.96.0.3:80", "c1")] {
         let kept = format!("{name} {}", a2.address);
         assert_eq!([a2.tcp(to).unwrap(), a2.udp(to).unwrap()], [kept.as_str(); 2]);
-        // Among them the endpoint itself.
+        // The clients include the endpoint itself.
         for from in [a1, b1, c1, a, &rig.nodes[2].host, &rig.container] {
             assert_eq!([server(from.tcp(to)), server(from.udp(to))], [name; 2], "from {}", from.name);
         }
@@ -152,7 +153,8 @@ fn affinity(rig: &Rig, publish: Publish<'_>) {
     publish(&[&service]);
     let first = servers(a2, "10.96.0.1:80");
     assert_eq!(first.len(), 1);
-    // Each change of the endpoints would have a chance of three in four to move the client.
+    // If a change of the endpoints reset the affinity, each round would move the client with a probability of three in
+    // four.
     for _ in 0..2 {
         service.endpoints.push(endpoint(a2, "a"));
         publish(&[&service]);

@@ -40,7 +40,7 @@ fn kube_proxy_passes_the_same_checks() {
     if !test_kit::has("kube-proxy") || !test_kit::has("nft") {
         return;
     }
-    // Ours provides the routes, and never hears of a Service.
+    // Our implementation only provides the routes here, and is given no Services.
     rig.start("10.97.0.0/16");
     let server = api_server::ApiServer::default();
     server.replace("Node", rig.nodes.iter().map(rig::Node::object).collect());
@@ -86,7 +86,7 @@ fn pods_reach_each_other_with_their_own_addresses_and_strangers_do_not() {
     rig.outside.shell("ip route add 10.0.0.0/8 via 192.0.2.1");
     assert!(rig.outside.is_ignored(&a1.at(8080)) && rig.outside.is_ignored("10.96.0.1:80"));
 
-    // Node c's frame, as a host and a pod that are no nodes would send it.
+    // Send a tunnel frame that claims to be node c's from a host and a pod, neither of which is a node.
     let received = || rig.nodes[0].host.shell("grep kube-vxlan /proc/net/dev");
     let frame =
         [&[8, 0, 0, 0, 0, 0, 244, 0][..], &[2, 0x42, 10, 244, 0, 0], &[2, 0x42, 10, 244, 2, 0], &[0x88; 50]];

@@ -77,7 +77,7 @@ fn an_isolated_pod_stays_closed_through_restarts_and_answers_only_its_node() {
     }
     let server = ApiServer::default();
     rig.start_agents(&server, false);
-    // The API has no address for it, so each process must find that in the engine's files.
+    // The API has no address for this pod, so each agent process must find the address in the engine's files.
     let closed = rig.add_pod("closed");
     let inbox = closed.within(|| UdpSocket::bind("0.0.0.0:9000")).unwrap();
     inbox.set_read_timeout(Some(SILENCE)).unwrap();
@@ -100,7 +100,7 @@ fn an_isolated_pod_stays_closed_through_restarts_and_answers_only_its_node() {
             assert!(closed.is_ignored(&rig.nodes[0].host.at(8080)));
             server.forbid("Pod", false);
             server.replace("Pod", vec![pod("closed"), pod("next")]);
-            // It is let in only when the new process has written its rules.
+            // This pod is admitted only when the new process has written its rules.
             rig.add_pod("next");
         });
         while !restarts.is_finished() {
@@ -120,7 +120,7 @@ fn a_pod_is_not_connected_while_a_watch_lags() {
     let Some(mut rig) = Rig::new() else { return };
     rig.nodes.truncate(1);
     let server = ApiServer::default();
-    // As under managers of an older release.
+    // Simulate managers of an older release, which grant no access to network policies.
     server.forbid("NetworkPolicy", true);
     rig.start_agents(&server, false);
     rig.pods[0].tcp(&rig.add_pod("early").at(8080)).unwrap();
@@ -162,7 +162,7 @@ fn a_node_that_must_encrypt_neither_sends_nor_accepts_plain_packets() {
     assert!(a1.answers(&a2.at(8080)) && a1.answers(&rig.outside.at(8080)));
     assert!(!a1.answers(&b1.at(8080)) && !a1.answers(&c1.at(8080)));
 
-    // As a node that has missed the change would send.
+    // Send unencrypted packets, like a node that has missed the switch to encryption.
     rig.nodes[1].host.shell("ip route add 10.244.0.0/24 via 192.0.2.1");
     let inbox = a1.within(|| UdpSocket::bind("0.0.0.0:9000")).unwrap();
     inbox.set_read_timeout(Some(SILENCE)).unwrap();

@@ -82,7 +82,7 @@ fn an_address_carries_no_rights_of_a_pod_that_does_not_hold_it() {
 
 #[test]
 fn the_runtime_knows_addresses_better_than_the_api() {
-    // After a reboot the two have each other's address.
+    // After a reboot, the two pods have swapped addresses, but the API still shows the old ones.
     let mut world = guarded();
     let mut node = node(0);
     let neighbour = address(0, 3);

@@ -23,7 +23,7 @@ impl Daemon {
         let view = pass.view();
         let cluster = || pass.node().cluster.as_ref().context("this node has no settings");
         let settings = || cluster().map(|cluster| &cluster.settings);
-        // A pass may continue after these failures, and then does not report them.
+        // Some failures are logged here, because a pass may continue after them and then does not report them.
         let warn =
             |error: &anyhow::Error| tracing::warn!(?step, error = %format!("{error:#}"), "step failed");
         match step {

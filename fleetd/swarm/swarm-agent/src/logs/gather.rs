@@ -79,7 +79,7 @@ impl Collector {
             if !self.follow || tasks.changed().await.is_err() {
                 break;
             }
-            // All that a later task writes is new.
+            // `tail` does not apply to tasks that appear later, because all their output is new.
             tail.clear();
         }
         let errors: BTreeSet<String> = readers.join_all().await.into_iter().filter_map(Result::err).collect();

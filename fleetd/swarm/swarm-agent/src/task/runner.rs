@@ -61,7 +61,8 @@ impl Runner {
         let phase = container.as_ref().map(|container| Phase::of(&container.state));
         let phase = phase.or(exit_code.map(Phase::Exited)).unwrap_or(Phase::Missing);
         let step = plan::next_step(assignment.as_ref().map(|it| it.desired), self.status.state, phase);
-        // The plan has no step that needs one that is missing.
+        // The defaults are only placeholders: the plan never chooses a step that needs a missing assignment or
+        // container.
         let assignment = assignment.unwrap_or_default();
         let container = container.unwrap_or_default();
         match step {
@@ -131,7 +132,7 @@ impl Runner {
         let request = Request::post("/containers/create").with("name", &assignment.name);
         let _permit = agent.starts.acquire().await;
         match agent.engine.send(request, &create::request(assignment, &networks)?).await {
-            // The call of an agent that was killed is still in progress.
+            // An earlier agent was killed, and its request to create this container is still in progress.
             Err(EngineError::Status(StatusCode::CONFLICT, error)) if error.contains(&assignment.name) => {
                 Err(EngineError::Unavailable(error))
             }

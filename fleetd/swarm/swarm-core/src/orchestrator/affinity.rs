@@ -55,7 +55,7 @@ impl Absences {
             self.since.insert(machine.clone(), since);
             let has_stopped = state.presence(machine).is_some_and(|presence| presence.engine_down);
             let grace = if has_stopped || since < term_began + EARLY { STOPPED_GRACE } else { SILENT_GRACE };
-            // A long heartbeat period may allow a silent node even more.
+            // With a long heartbeat period, a silent node may not count as down until after the grace period.
             if pass.has_reached(since + grace) && (has_stopped || state.is_down(machine)) {
                 given_up.insert(machine.clone());
             }

@@ -84,7 +84,8 @@ fn move_replicas(
         task.is_live() && state.status(task).state != TaskState::Running && !fits_nowhere(task)
     };
     let config = defaults::update_config(service.spec.update_config.as_ref());
-    // Starting first costs no capacity, so a replica that is down elsewhere does not hold it up.
+    // A start-first move does not reduce the service's capacity, so a replica that is down elsewhere does not delay the
+    // move.
     let counted = slots
         .values()
         .filter(|tasks| config.order == UpdateOrder::StopFirst || drained_task(state, tasks).is_some());
@@ -132,7 +133,7 @@ fn replace(
     index: usize,
 ) {
     let state = pass.state;
-    // Another overlap would only get around the restart policy.
+    // If the last replacement has already ended, starting another beside the old task would bypass the restart policy.
     let has_used_up_attempts = tasks[index + 1..].last().is_some_and(|task| {
         task.fingerprint == service.fingerprint
             && matches!(

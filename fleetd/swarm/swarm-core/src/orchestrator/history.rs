@@ -72,7 +72,7 @@ fn prune_slot<'a>(
         newer -= 1;
         let Cow::Borrowed(task) = *task else { return true };
         let never_placed = task.status.state == TaskState::Shutdown;
-        // The last task of a slot is the evidence that it is not to be restarted.
+        // Keep the last task of a slot, because it is the evidence that the slot is not to be restarted.
         let is_surplus = newer > 0
             && (newer >= limit || never_placed)
             && !task.is_live()

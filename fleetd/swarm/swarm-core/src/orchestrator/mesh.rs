@@ -96,7 +96,8 @@ impl<'a> Mesh<'a> {
                 continue;
             }
             let was_fenced = !state.endpoints.contains_key(&(network.to_owned(), *address));
-            // The addresses of its own tasks lead nowhere beyond the node.
+            // Addresses released by the absent node's own tasks do not count, because it does not forward their traffic
+            // to other nodes.
             if was_fenced || released.iter().any(|endpoint| endpoint.machine != *machine) {
                 self.desired.remove(&(network, *address));
             }

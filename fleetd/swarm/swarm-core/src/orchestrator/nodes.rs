@@ -29,14 +29,14 @@ impl Liveness {
     pub(super) fn check(&mut self, pass: &mut Pass<'_>, draining: &BTreeSet<String>) {
         let state = pass.state;
         if pass.now >= self.patient_until {
-            // For good, should the clock go back.
+            // End the grace period permanently, in case the clock goes back.
             self.patient_until = Timestamp::default();
         }
         self.missing_since
             .retain(|machine, _| state.nodes.contains_key(machine) && !state.presences.contains_key(machine));
         for (machine, presence) in &state.presences {
             if state.removed.contains(machine) {
-                // That of an agent which meant to restart has no lease to end it.
+                // The presence of an agent that intended to restart has no lease, so it must be deleted explicitly.
                 if presence.engine_down {
                     pass.write(Change::Presence(machine.clone(), None));
                 }

@@ -31,13 +31,13 @@ pub(super) fn replace_ended(
         if is_global && pass.mismatches.contains(task) {
             desire(&mut tasks[index], TaskState::Shutdown);
         } else if pass.mismatches.is_misplaced(task) {
-            // It never ran, so no restart policy applies.
+            // The task never ran, so no restart policy applies.
             desire(&mut tasks[index], TaskState::Shutdown);
             if is_newest {
                 hand_over(pass, service, tasks, index);
             }
         } else if state.is_terminal() && !went_with_node {
-            // One that is rejected while it waits still sits out its delay.
+            // If a task is rejected during its restart delay, it is not replaced until that delay has passed.
             let rest_of_life = (SHORTEST_LIFE - defaults::restart_delay(&task.spec)).max(0);
             if pass.has_reached(task.not_before + rest_of_life) {
                 desire(&mut tasks[index], TaskState::Shutdown);
@@ -80,7 +80,7 @@ fn restart(pass: &mut Pass<'_>, service: &ServiceRecord, tasks: &mut Vec<Task<'_
         let is_same_spec = ended.fingerprint == service.fingerprint;
         let delay = if is_same_spec { defaults::restart_delay(&ended.spec) } else { 0 };
         let slot = ended.slot.clone();
-        // Or a long history would hold the list as often as it is long.
+        // Only the new task keeps the list of restarts. Otherwise every task in a long history would hold a copy.
         tasks[index].to_mut().restarts.clear();
         let task = create(pass, service, slot, tasks);
         task.not_before = pass.now + delay;

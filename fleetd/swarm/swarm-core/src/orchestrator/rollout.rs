@@ -17,7 +17,7 @@ pub(super) fn observe(pass: &Pass<'_>, service: &ServiceRecord, tasks: &mut [Tas
         let Some(trial) = task.trial.filter(|trial| !trial.failed) else { continue };
         let reached = state.status(task).state;
         let settled_at = trial.settled_at.or((reached >= TaskState::Running).then_some(pass.now));
-        // One that was shut down went with its node.
+        // A task that was shut down has stopped together with its node, which does not count as a failure.
         let failed = reached.is_terminal()
             && reached != TaskState::Shutdown
             && settled_at.is_some_and(|time| pass.now <= time + config(service).monitor);
@@ -28,7 +28,7 @@ pub(super) fn observe(pass: &Pass<'_>, service: &ServiceRecord, tasks: &mut [Tas
     let mut live = tasks.iter_mut().filter(|task| task.is_live());
     let (Some(old), Some(new)) = (live.next(), live.next_back()) else { return };
     if state.is_up_to_date(old, service) && !state.is_up_to_date(new, service) {
-        // A rollback: the task that never stopped serving stays.
+        // This is a rollback, so keep the old task, which never stopped serving.
         desire(new, TaskState::Shutdown);
     } else if state.status(new).state == TaskState::Running {
         desire(old, TaskState::Shutdown);
@@ -114,7 +114,8 @@ fn unfinished_trials(
 ) -> usize {
     let is_unfinished = |task: &&Task<'_>| match task.trial.map(|trial| trial.settled_at) {
         None => false,
-        // Also of an earlier generation: scaling in the middle of an update does not raise its parallelism.
+        // Starting tasks of an earlier generation count too, so that scaling during an update does not raise the
+        // update's parallelism.
         Some(None) => task.is_live() && pass.state.is_up_to_date(task, service),
         Some(Some(time)) => task.generation == service.generation && !pass.has_reached(time + period),
     };

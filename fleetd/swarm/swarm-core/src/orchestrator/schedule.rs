@@ -78,7 +78,7 @@ fn return_to_data(
         ))
     };
     let Some(candidate) = candidates.get_mut(machine) else {
-        // A successor of the same name may not have the data yet.
+        // A new node with the same host name may not have the data yet.
         return waits(
             "was removed; once the data is on a NODE, update the service with \
              --constraint-add node.hostname==NODE --label-add rmachine.volumes=ignore",
@@ -86,7 +86,7 @@ fn return_to_data(
     };
     let is_there =
         |task: &TaskRecord| task.machine.as_deref() == Some(machine) && state.occupies_machine(task);
-    // It may have been cleared to start while the node was down.
+    // The task may have been cleared to start while the node was down.
     if task.desired == TaskState::Running && earlier.iter().any(|task| !task.is_live() && is_there(task)) {
         return waits("is stopping the previous task");
     }

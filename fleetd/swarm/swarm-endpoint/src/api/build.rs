@@ -26,7 +26,7 @@ pub(super) async fn build(mut call: Call<'_>) -> Result {
     let machines = survey::machines(&engines, true).await;
     let mut by_images: Vec<_> = machines.iter().collect();
     by_images.sort_by_key(|machine| Reverse(machine.images.len()));
-    // A worker could claim to have many images, and would then build for all.
+    // Prefer managers, because a worker could claim to have many images and would then receive everyone's builds.
     by_images.sort_by_key(|machine| Reverse(machine.member.spec.role));
     needs.preferred.extend(by_images.iter().map(|machine| [machine.member.id.clone()].into()));
     let index = schedule::choose(&machines, &needs, call.engines.settings()?, 0)?;

@@ -94,7 +94,7 @@ impl Order {
     /// Finds the machines that have the new container's dependencies: other containers, networks and volumes. Records
     /// those machines as required or preferred for the placement.
     async fn locate_objects(&mut self, engines: &Engines) -> Result {
-        // Clients take a 404 for a missing image, and pull.
+        // Turn a 404 into a 400, because clients interpret a 404 as a missing image and try to pull it.
         let invalid =
             |error: ApiError| if error.status == 404 { ApiError::bad_request(error) } else { error };
         for name in self.config.dependencies() {

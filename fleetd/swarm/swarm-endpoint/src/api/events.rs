@@ -44,7 +44,7 @@ pub(super) async fn follow(mut call: Call<'_>) -> Result {
     if ["since", "until"].iter().all(|name| call.request.parameter(name).is_empty()) {
         subscription.resume_at(now());
     }
-    // A client that has the head of the answer must miss nothing.
+    // Subscribe before replying, so that a client misses no event once it has received the response headers.
     let request = &call.request;
     let mut readers = Readers::new();
     for (engine, messages) in each(&engines, |engine| async move { open(&engine, request).await }).await {

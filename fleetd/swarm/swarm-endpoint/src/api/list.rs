@@ -20,7 +20,8 @@ pub(super) async fn containers(mut call: Call<'_>) -> Result {
     let before = call.take_filter("before")?;
     let since = call.take_filter("since")?;
     let answers = call.gather(engines.clone()).await?;
-    // The whole lists give the order, and are what is shown of a machine once it is down.
+    // Fetch the unfiltered lists too. They determine the order, and a machine's last list is shown once the machine is
+    // down.
     let lists = each(&call.engines.known(), Engine::containers).await;
     let mut entries = Vec::new();
     if call.request.flag("all") && call.request.parameter("filters").is_empty() {

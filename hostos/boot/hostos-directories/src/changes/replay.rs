@@ -31,7 +31,7 @@ pub(crate) fn replay(mount: &Path, doorbell: &Receiver<()>) -> io::Result<()> {
         doorbell.try_iter().for_each(drop);
         let length = changes.read_at(&mut buffer, 0)?;
         if let Some(change) = Change::decode(&buffer[..length]) {
-            // The server sees whether it worked, and follows up if not.
+            // The server sees whether the change was applied, and follows up if not.
             let _ = apply(&root, &change);
         } else if length == 0 && doorbell.recv().is_err() {
             return Ok(());

@@ -83,7 +83,8 @@ pub(crate) fn mount_checked(
             }
             reporter.warn(error_causes::with_causes(&error));
         } else {
-            // An error that only the journal has recorded reaches the superblock with the mount.
+            // Check again, because mounting copies errors to the superblock that only the filesystem's journal had
+            // recorded.
             if !is_marked(device) {
                 return Ok(false);
             }

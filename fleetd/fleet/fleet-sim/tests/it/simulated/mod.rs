@@ -133,7 +133,8 @@ impl FaultRun<'_> {
             1 => {
                 let at = machine(self.dice.below(MACHINES as u64));
                 let key = self.keys.text(&Key::Drain(at.clone()));
-                // Machines must be left to run all those that keep apart: enough if three are.
+                // Drain at most one machine at a time, so that three remain for the units that conflict with each
+                // other.
                 if self.draining.remove(&at) || !self.draining.is_empty() {
                     op::delete(key)
                 } else {
@@ -182,7 +183,7 @@ impl FaultRun<'_> {
                 Fault::Held(at)
             }
             8 | 9 => {
-                // The daemon alone: what it started goes on.
+                // Only the daemon crashes. The units that it started keep running.
                 self.sim.crash(at.as_str());
                 Fault::Crashed(at)
             }

@@ -87,8 +87,9 @@ impl World {
     }
 
     fn started(&self, machine: &str, name: &UnitName, fence: i64) {
-        // Given up since it got the unit; or, if the unit was taken from it while it lived, since then: its new
-        // machine waits until it has let go or is given up.
+        // `given_up` checks whether the other machine has lost its registration since it got the unit. If the unit was
+        // moved off that machine while the machine was alive, only a loss since the move counts, because the new
+        // machine must wait until the old one has released the unit or is lost.
         let assigned = self.store.look().text(&format!("{DEFAULT_PREFIX}/schedule/{machine}/{name}"));
         let given_up = |other: &str, theirs: i64| {
             let was_taken = assigned.contains(&format!("\"from\":\"{other}\""));
