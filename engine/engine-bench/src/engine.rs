@@ -66,7 +66,7 @@ impl Engine {
     fn spawn(program: &Path, dir: &Path, script: &str, more: &OsStr) -> Result<Self> {
         fs::create_dir_all(dir.join("exec"))?;
         let log = File::create(dir.join("log"))?;
-        // The state of running containers lies in memory, as /run does.
+        // Keep the state of running containers on a tmpfs, as it would be in `/run`.
         let script = format!("set -e; ip link set lo up; mount -t tmpfs exec \"$1/exec\"; cd /\n{script}");
         // An unpacked dockerd has its own containerd, in the bin beside its sbin.
         let beside = program.parent().filter(|parent| parent.ends_with("sbin"));
@@ -180,13 +180,15 @@ impl Engine {
             return;
         }
         let mut client = self.client();
-        // What cannot be removed through the API ends with the signals below, or is reported by the next run.
+        // A container that cannot be removed through the API is ended by the signals below, or is reported by the next
+        // run.
         if let Ok(Value::Array(list)) = client.call("GET", "/containers/json?all=1", Body::Nothing) {
             for container in &list {
                 let _ = self.remove(&mut client, container["Id"].as_str().unwrap_or_default());
             }
         }
-        // Podman's monitors stay for five minutes after an exec, and would then create its directories again.
+        // Kill Podman's `conmon` processes, which linger for five minutes after an exec and would then recreate
+        // Podman's directories.
         for helper in crate::memory::processes(self).unwrap_or_default() {
             let is_monitor = fs::read(format!("/proc/{helper}/comm")).is_ok_and(|name| name == b"conmon\n");
             if is_monitor && self.network.is_some() {
@@ -201,7 +203,7 @@ impl Engine {
             std::thread::sleep(Duration::from_millis(20));
         }
         if !self.ended {
-            // Its whole group: containerd is a child of dockerd.
+            // Kill the whole process group, because containerd is a child of dockerd.
             let _ = killpg(pid, Signal::SIGKILL);
             let _ = self.child.wait();
             self.ended = true;

@@ -130,7 +130,7 @@ impl BareHost {
         let (v1, v2): (Vec<&PathBuf>, Vec<&PathBuf>) = cgroups.iter().partition(|dir| is_v1(dir));
         let unified = v2.first().map(File::open).transpose()?;
         let namespaces = libc::CLONE_NEWPID | libc::CLONE_NEWIPC | libc::CLONE_NEWUTS;
-        // The other thread of this process is waiting for this one, so the child finds no lock taken.
+        // The only other thread in this process is waiting for the current thread, so the child inherits no held locks.
         let request = sys::CloneRequest { namespaces, cgroup: unified.as_ref().map(AsFd::as_fd) };
         let Some(pid) = sys::clone3(&request)? else {
             let Err(error) = self.become_true(own, &v1);
@@ -162,7 +162,7 @@ impl BareHost {
 impl Drop for BareHost {
     fn drop(&mut self) {
         for parent in &self.cgroups {
-            // One that is not empty was reported by the start that left it so.
+            // If a cgroup is not empty, the start that failed to clean it up has already reported an error.
             let _ = fs::remove_dir(parent);
         }
     }

@@ -38,7 +38,7 @@ impl Client {
     /// Sends a request whose response is JSON or empty.
     pub(crate) fn call(&mut self, method: &str, path: &str, body: Body<'_>) -> Result<Value> {
         let bytes = self.bytes(method, path, body)?;
-        // A stream of objects does not parse, and no caller needs it.
+        // A stream of JSON objects fails to parse and becomes null. No caller needs such a response.
         Ok(serde_json::from_slice(&bytes).unwrap_or(Value::Null))
     }
 
@@ -116,7 +116,7 @@ impl Client {
 fn request(method: &str, path: &str) -> Request {
     Request::new(method, "engine", &format!("{VERSION}{path}"))
         .header("Connection", "keep-alive")
-        // dockerd requires it for a push and ignores it elsewhere: base64 of `{}`.
+        // dockerd requires this header for a push and ignores it elsewhere. The value is `{}` in base64.
         .header("X-Registry-Auth", "e30=")
 }
 

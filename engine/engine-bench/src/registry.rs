@@ -57,7 +57,7 @@ impl Registry {
 
 impl Drop for Registry {
     fn drop(&mut self) {
-        // It holds nothing that must be finished.
+        // The registry has no work to finish, so it can simply be killed.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }

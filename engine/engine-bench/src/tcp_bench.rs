@@ -15,7 +15,7 @@ const BUFFER: usize = 128 << 10;
 /// The number of connections that are opened concurrently.
 const CLIENTS: usize = 8;
 
-// The first byte of a connection.
+// The first byte sent on a connection selects the test.
 const DOWNLOAD: u8 = b'd';
 const UPLOAD: u8 = b'u';
 const PING: u8 = b'p';

@@ -166,7 +166,8 @@ fn send_directory(
         let sent = client.send("POST", path, Body::Stream(&mut reader as &mut dyn Read));
         drop(reader);
         let packed = packer.join().unwrap_or_else(|_| Err(io::Error::other("packing panicked")));
-        // An engine that refuses stops reading, which is not a fault of the context.
+        // If the engine rejects the request, it stops reading and packing fails too. Report the engine's error in that
+        // case.
         match (sent, packed) {
             (Ok(_), Err(error)) => Err(CliError::Usage(format!("error sending the build context: {error}"))),
             (sent, _) => sent,
@@ -250,7 +251,7 @@ fn query(options: &Options<'_>) -> Result<Vec<(String, String)>, CliError> {
             put(key, options.text(option));
         }
     }
-    // Docker's engine removes by default.
+    // Docker's engine removes intermediate containers by default.
     if !options.is_set("rm")? {
         put("rm", "0".into());
     }

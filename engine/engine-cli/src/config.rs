@@ -180,7 +180,7 @@ fn host_config(
     restart: Value,
     auto_remove: bool,
 ) -> Result<Value, CliError> {
-    // What was not requested travels as null, as the stock client has it.
+    // Like the stock client, send null for a list option that was not given.
     let some = |name: &str| match options.many(name) {
         list if list.is_empty() => Value::Null,
         list => json!(list),
@@ -218,7 +218,7 @@ fn host_config(
         "IpcMode": options.text("ipc"), "PidMode": options.text("pid"), "UTSMode": options.text("uts"),
         "UsernsMode": options.text("userns"), "ContainerIDFile": options.text("cidfile"),
     });
-    // An empty map would be shown by inspect.
+    // Omit empty maps, because `docker inspect` would show them.
     let maps = [
         ("Tmpfs", mounts::tmpfs(&options.many("tmpfs"))),
         ("Sysctls", pairs(&options.many("sysctl"))),

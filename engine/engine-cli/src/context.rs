@@ -110,7 +110,7 @@ impl Directory {
             if sent {
                 self.entry(&path, &meta, tar)?;
             }
-            // Below an ignored directory there may be exceptions.
+            // Descend even into an ignored directory, because a `!` pattern may include files below it.
             if meta.is_dir() {
                 self.directory(&path, tar)?;
             }

@@ -76,14 +76,15 @@ fn stat(client: &Client, name: &str, path: &str) -> Result<Option<Stat>, CliErro
     let answer = match client.send("HEAD", &call, Body::None) {
         Ok(answer) => answer,
         Err(CliError::Missing) => {
-            // Which of the two is missing is only reported to a GET.
+            // A HEAD response does not say whether the container or the path is missing. This GET fails if the
+            // container is missing.
             client.send("GET", &format!("/containers/{}/json", escape(name)), Body::None)?;
             return Ok(None);
         }
         Err(failure) => return Err(failure),
     };
     let reported = answer.path_stat()?;
-    // Go's bit for directories.
+    // Bit 31 is Go's `ModeDir`.
     let is_directory = reported["mode"].as_u64().unwrap_or(0) & 1 << 31 != 0;
     Ok(Some(Stat { is_directory, link: reported["linkTarget"].as_str().unwrap_or_default().to_owned() }))
 }

@@ -206,7 +206,7 @@ fn image(image: &Value, short: bool) -> Row {
 
 fn container(container: &Value, short: bool) -> Row {
     let mut own = container.clone();
-    // What it shares with its image is counted there.
+    // Data that the container shares with its image is counted in the image's row.
     own["SizeRootFs"] = 0.into();
     let mut row = lists::container(&own, !short);
     if !short {

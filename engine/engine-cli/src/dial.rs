@@ -13,15 +13,15 @@ use crate::streams::copy_at_once;
 pub(crate) fn dial_stdio(client: &Client, _: &Options<'_>) -> Result<u8, CliError> {
     let mut from_engine = client.connect()?;
     let mut to_engine = from_engine.try_clone()?;
-    // Ends with the process, at the latest: the engine may close while the other side still could write.
+    // The thread is not joined, because the engine may close the connection while stdin is still open.
     std::thread::spawn(move || {
         let sent = copy_at_once(&mut io::stdin(), &mut to_engine);
         sent.and_then(|()| to_engine.shutdown(Shutdown::Write))
     });
-    // Without the buffer of lines, which would hold back an answer.
+    // Bypass stdout's line buffering, which would hold back a response.
     let mut out = File::from(io::stdout().as_fd().try_clone_to_owned()?);
     match copy_at_once(&mut from_engine, &mut out) {
-        // The client has what it wanted.
+        // A client that disconnects has received all it wanted, so this is not an error.
         Err(error) if matches!(error.kind(), io::ErrorKind::BrokenPipe | io::ErrorKind::ConnectionReset) => {
             Ok(0)
         }

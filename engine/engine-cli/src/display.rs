@@ -102,7 +102,7 @@ pub(crate) fn moment(given: &str) -> Result<String, String> {
         let at = now() - back;
         return Ok(format!("{}.{:09}", at.unix_timestamp(), at.nanosecond()));
     }
-    // What a date leaves out is zero, and UTC.
+    // Omitted time fields default to zero, and the time zone defaults to UTC.
     let full = match given.len() {
         10 => format!("{given}T00:00:00Z"),
         16 => format!("{given}:00Z"),

@@ -58,7 +58,7 @@ pub(crate) fn lines(rows: &[Row], format: &str, columns: &str, headers: Headers)
         .map(|row| template.fill_with(&row.fields, Missing::Error, &json!({ "Label": row.labels })));
     let lines = lines.collect::<Result<Vec<_>, _>>().map_err(unfilled)?;
     if !is_table {
-        // Whole rows are written as for a page of HTML.
+        // When a whole row is printed as JSON, escape the HTML characters `&`, `<` and `>`.
         let whole = template_text.trim() == "{{json .}}";
         let lines = lines.into_iter().map(|line| if whole { for_html(&line) } else { line });
         return Ok(lines.map(|line| format!("{line}\n")).collect());
@@ -81,7 +81,7 @@ fn for_html(json: &str) -> String {
 /// Aligns a table. Each column is three characters wider than its widest cell, and at least `least` wide.
 pub(crate) fn aligned(table: &[Vec<String>], least: usize) -> String {
     let columns = table.iter().map(Vec::len).max().unwrap_or(0);
-    // The last cell of a row has no column.
+    // The last cell of a row does not count towards its column's width.
     let width = |column: usize| {
         let cells =
             table.iter().filter(|row| row.len() > column + 1).map(|row| row[column].chars().count() + 3);

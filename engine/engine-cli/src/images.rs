@@ -61,7 +61,7 @@ pub(crate) fn push(client: &Client, options: &Options<'_>) -> Result<u8, CliErro
         say!("Using default tag: latest");
     }
     let path = format!("/images/{}/push?tag={}", escape(repository), escape(tag));
-    // The engine wants the header, even if it says nothing.
+    // The engine requires the header even without credentials, so send `{}` in base64.
     let header = match auth::header(&name)? {
         header if header.is_empty() => "e30=".to_owned(),
         header => header,
@@ -90,7 +90,7 @@ pub(crate) fn load(client: &Client, options: &Options<'_>) -> Result<u8, CliErro
 fn deliver(client: &Client, path: &str, output: &str) -> Result<u8, CliError> {
     let mut answer = client.send("GET", path, Body::None)?;
     if output.is_empty() {
-        // Before the request there would be no word of an image that is missing.
+        // This check follows the request, so that a missing image is reported first.
         if io::stdout().is_terminal() {
             let text = "cowardly refusing to save to a terminal. Use the -o flag or redirect";
             return Err(CliError::Usage(text.into()));

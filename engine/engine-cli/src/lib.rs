@@ -157,7 +157,7 @@ fn explain(docker: &mut Command, path: &str, subcommand: &str, failure: CliError
     let with_help = |text: &str| format!("docker: {text}\n\nRun 'docker {path} --help' for more information");
     match failure {
         CliError::Flag(problem) => (misuse::flag_words(docker, path, &problem), 125),
-        // The one subcommand that has other words for it.
+        // Only `ps` words its template errors differently.
         CliError::Template { reason, doing } if subcommand == "ps" => {
             (format!("failed to {doing} template: template: :1: {reason}"), 1)
         }

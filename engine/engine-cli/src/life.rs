@@ -72,7 +72,7 @@ pub(crate) fn rm(client: &Client, options: &Options<'_>) -> Result<u8, CliError>
         let path =
             format!("/containers/{}?force={force}&v={volumes}&link={link}", escape(name.trim_matches('/')));
         match client.send("DELETE", &path, Body::None) {
-            // What is not there need not be removed by force.
+            // With `--force`, a missing container is reported but does not fail the command.
             Err(CliError::Daemon { status: 404, text }) if force => {
                 eprintln!("Error response from daemon: {text}");
                 Ok(())

@@ -199,7 +199,8 @@ pub(crate) fn command(subcommands: &[Subcommand]) -> Command {
         let flags = if subcommand.flags.is_empty() { "" } else { "[OPTIONS]" };
         let usage = [path.as_str(), flags, subcommand.usage].join(" ");
         let usage = usage.split_whitespace().collect::<Vec<_>>().join(" ");
-        // What follows the image belongs to the command there.
+        // In these subcommands, the arguments after the image or container belong to another command, and are not
+        // parsed as flags.
         let strict = matches!(subcommand.name, "run" | "create" | "exec" | "top" | "service create");
         let args =
             Arg::new("args").num_args(0..).hide(true).trailing_var_arg(strict).allow_hyphen_values(strict);

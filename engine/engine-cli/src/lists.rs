@@ -95,7 +95,7 @@ pub(crate) fn container(c: &Value, whole: bool) -> Row {
     };
     let names =
         c["Names"].as_array().into_iter().flatten().map(|n| text(n).trim_start_matches('/').to_owned());
-    // Names of links have a slash.
+    // Names that contain a slash are link aliases, which truncated output omits.
     let names: Vec<String> = names.filter(|name| whole || !name.contains('/')).collect();
     let mounts = c["Mounts"].as_array().into_iter().flatten().map(|m| match text(&m["Name"]) {
         name if name.is_empty() => text(&m["Source"]),

@@ -66,7 +66,7 @@ pub(crate) fn look(
     }
     format::objects(&found, &options.text("format"))?;
     if found.is_empty() && !options.text("format").is_empty() {
-        // The stock client ends its empty list, too.
+        // The stock client prints a final newline even for an empty list.
         say!();
     }
     missing.iter().for_each(|failure| eprintln!("{failure}"));

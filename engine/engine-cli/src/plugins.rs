@@ -49,7 +49,7 @@ pub(crate) fn run(docker: &clap::Command, args: &[OsString], words: &[String]) -
         });
     };
     let problem = check(&plugin).err().unwrap_or_else(|| {
-        // Without a process in between, a unit's signals reach the plugin.
+        // Replace this process with the plugin, so that signals sent to a unit reach the plugin directly.
         let mut command = Command::new(&plugin);
         reason(&command.args(&args[1..]).env("DOCKER_CLI_PLUGIN_ORIGINAL_CLI_COMMAND", &args[0]).exec())
     });

@@ -49,7 +49,7 @@ pub(crate) fn publish(spec: &str, into: &mut Bindings) -> Result<(), CliError> {
     for (n, port) in (first..=last).enumerate() {
         let host = match hosts {
             None => String::new(),
-            // One port of the container and several of the host: the engine takes a free one.
+            // For a single container port and a range of host ports, the engine picks a free port from the range.
             Some((from, to)) if first == last && from != to => public.to_owned(),
             Some((from, _)) => (usize::from(from) + n).to_string(),
         };

@@ -177,7 +177,7 @@ fn follow(
         escape(&options.text("detach-keys"))
     );
     let attached = client.send("POST", &attach, Body::Hijack(&json!({})))?;
-    // Invocation before the start, so that a short life is not missed.
+    // Send the wait request before the start, so that the exit of a short-lived container is not missed.
     let condition = match (streams.removed, starts) {
         (true, _) => "removed",
         (false, true) => "next-exit",
@@ -194,7 +194,7 @@ fn follow(
     let carried = streams::carry(attached, streams.stdin, streams.tty);
     drop(raw);
     carried?;
-    // A client that detached left it running.
+    // If the container is still running, the user has detached, so do not wait for an exit code.
     if streams.tty && streams.stdin && is_running(client, &path) {
         return Ok(0);
     }

@@ -26,7 +26,7 @@ pub(crate) fn search(client: &Client, options: &Options<'_>) -> Result<u8, CliEr
     }
     let answer = client.send_with("GET", &path, &auth::header(&term)?, Body::None)?;
     let found: Value = serde_json::from_slice(&answer.bytes()?).unwrap_or_default();
-    // In a table a mark stands for true.
+    // Except in JSON output, true is shown as `[OK]`.
     let is_json = matches!(format.trim(), "json" | "{{json .}}");
     let row = |one: &Value| {
         let official = one["is_official"] == true;

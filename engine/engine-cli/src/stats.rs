@@ -49,7 +49,7 @@ pub(crate) fn stats(client: &Client, options: &Options<'_>) -> Result<u8, CliErr
             let path = format!("/containers/{}/stats?stream=0&one-shot=1", escape(&name));
             let mut sample = match client.json("GET", &path, Body::None) {
                 Ok(sample) => sample,
-                // Of those that were listed, one may be gone by now.
+                // A container may have been removed since it was listed.
                 Err(CliError::Daemon { status: 404, .. }) if options.args().is_empty() => continue,
                 Err(failure) => return Err(failure),
             };
@@ -137,7 +137,7 @@ fn processor(sample: &Value) -> f64 {
 /// Returns the memory usage without reclaimable cache, and the memory limit.
 fn memory(stats: &Value) -> (u64, u64) {
     let used = number(&stats["usage"]);
-    // By the names of cgroup v1 and v2.
+    // The first key is used by cgroup v1, and the second by cgroup v2.
     let cached = ["total_inactive_file", "inactive_file"].iter().find_map(|key| stats["stats"][key].as_u64());
     (cached.and_then(|cached| used.checked_sub(cached)).unwrap_or(used), number(&stats["limit"]))
 }
@@ -182,7 +182,7 @@ mod tests {
             shown.map(|key| text(&row.fields[key])),
             ["0123456789ab", "web", "20.00%", "512KiB / 4MiB", "12.50%", "1.5kB / 3B", "4.1kB / 10B", "7"]
         );
-        // One that does not run.
+        // A container that is not running.
         let row = super::row("w", &json!({"id": "x", "name": "/w"}), false);
         assert_eq!(text(&row.fields["MemUsage"]), "0B / 0B");
     }

@@ -225,7 +225,7 @@ pub(crate) fn carry(answer: Reply, stdin: bool, tty: bool) -> Result<(), CliErro
     let mut stream = answer.into_stream();
     let mut to = stream.get_ref().try_clone()?;
     if stdin {
-        // Ends with the process, at the latest.
+        // The thread is not joined. It ends when the process exits, at the latest.
         std::thread::spawn(move || {
             let copied = copy_at_once(&mut io::stdin(), &mut to);
             copied.and_then(|()| to.shutdown(Shutdown::Write))

@@ -61,7 +61,7 @@ impl Signals {
                 set.add(signal);
             }
         }
-        // Without it signals end the client alone, as without --sig-proxy.
+        // If blocking fails, signals end only the client, as they do without `--sig-proxy`.
         let _ = set.thread_block();
         Signals { set }
     }
@@ -91,7 +91,7 @@ fn fit(client: &Client, path: &str) {
     if let Some(size) = size()
         && !path.is_empty()
     {
-        // What has just ended needs no size.
+        // The request fails harmlessly if the process has just exited.
         let _ = client.send("POST", &format!("{path}?{size}"), Body::None);
     }
 }

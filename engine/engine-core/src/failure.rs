@@ -26,7 +26,7 @@ impl StartError {
         if is_about_user(&message) {
             return Error::internal(message).into();
         }
-        // Clients before 27 know by these words alone that 126 is the exit code.
+        // Docker clients before version 27 exit with 126 only if the message contains "permission denied".
         let denied = if message.ends_with(": is a directory") { ": permission denied" } else { "" };
         let message = format!(
             "failed to create shim task: OCI runtime create failed: runc create failed: unable to start container process: {message}{denied}: unknown"

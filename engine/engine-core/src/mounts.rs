@@ -116,7 +116,7 @@ pub fn parse_bind(spec: &str) -> Result<Mounted, String> {
 
 /// Validates a volume name for the local driver.
 pub fn check_volume_name(name: &str) -> Result<(), String> {
-    // Of one letter it may be, unless it is requested by itself.
+    // One-character names are allowed here. The API rejects them only when a volume is created explicitly.
     let one_letter = name.len() == 1 && name.bytes().all(|b| b.is_ascii_alphanumeric());
     if !one_letter && !names::is_valid(name) {
         return Err(format!(

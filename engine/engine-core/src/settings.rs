@@ -173,7 +173,7 @@ pub fn check_host(host: &HostConfig, system: &dyn System) -> Result<(), String> 
         ));
     }
     match host.log_config.kind.as_str() {
-        // It keeps nothing, whatever its options.
+        // The `none` driver stores nothing, so its options are not checked.
         "none" => {}
         kind => check_log(kind, &host.log_config.config)?,
     }
@@ -192,7 +192,7 @@ pub fn check_host(host: &HostConfig, system: &dyn System) -> Result<(), String> 
     if host.shm_size < 0 {
         return Err("SHM size can not be less than 0".into());
     }
-    // A limit that is not kept is worse than none.
+    // Reject storage options rather than accept a limit that would not be enforced.
     if let Some(key) = host.storage_opt.iter().flatten().map(|(key, _)| key.as_str()).next() {
         return Err(match key {
             "size" => {

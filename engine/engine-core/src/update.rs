@@ -106,7 +106,7 @@ impl Update {
         if self.blkio_weight != 0 {
             host.blkio_weight = self.blkio_weight;
         }
-        // Nothing and less mean without a limit.
+        // Zero and negative values mean unlimited.
         if let Some(pids) = self.pids_limit {
             host.pids_limit = Some(pids.max(0));
         }

@@ -33,7 +33,7 @@ pub(crate) async fn container(
         }
     };
     labels.insert(KIND.into(), kind.into());
-    // Only the environment is read from it, which holds Secrets and so stays out.
+    // The spec is left empty. cAdvisor reads only the environment from it, and the environment may contain Secrets.
     let spec = proto::AnyValue {
         type_url: "types.containerd.io/opencontainers/runtime-spec/1/Spec".into(),
         value: br#"{"process":{}}"#.to_vec(),

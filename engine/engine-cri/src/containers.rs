@@ -39,7 +39,7 @@ pub(crate) async fn start(cri: &Arc<Cri>, id: Text) -> Result<()> {
         let message = format!("container {} was started or stopped before; create a new one", container.id);
         return Err(Status::new(Code::FailedPrecondition, message));
     }
-    // Taken before, so that it is never after the exit.
+    // Read the clock before starting, so that the start time is never later than the exit time.
     let started_at = now();
     match launch::start(cri, &sandbox, &container).await {
         Ok(program) => {
@@ -72,7 +72,7 @@ pub(crate) fn watch(cri: &Arc<Cri>, container: &Arc<Container>, program: Program
     note_images(cri, container);
     let cri = cri.clone();
     let container = container.clone();
-    // Ends with the program.
+    // This task ends when the program exits.
     tokio::spawn(async move {
         let exit = program.wait().await;
         let _lock = container.lifecycle.lock().await;
@@ -119,7 +119,8 @@ pub(crate) async fn stop(cri: &Arc<Cri>, request: proto::StopContainerRequest) -
 
 /// Sends the stop signal, and SIGKILL after `grace` seconds. Returns when the exit is recorded.
 pub(crate) async fn end(cri: &Cri, container: &Container, grace: i64) -> Result<()> {
-    // Without the lock: a later call with a shorter timeout must not wait for this one.
+    // Do not hold the lock during the grace period, or a later call with a shorter timeout would have to wait for this
+    // call.
     if let (Some(program), 1..) = (container.program(), grace)
         && program.signal(None, container.stop_signal).await.is_ok()
     {

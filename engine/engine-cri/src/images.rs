@@ -38,7 +38,7 @@ pub(crate) async fn list(
     let all = if name.is_empty() { store.images() } else { store.lookup(&name).into_iter().collect() };
     let parents: BTreeSet<ImageId> = all.iter().filter_map(|image| image.parent).collect();
     let references = store.references();
-    // The steps of a build are not images to a user.
+    // Hide the unnamed intermediate images of builds.
     let shown =
         all.iter().filter(|it| !parents.contains(&it.id) || names(&references, &it.id).next().is_some());
     Ok(proto::ListImagesResponse { images: shown.map(|image| describe(cri, image, &references)).collect() })
@@ -59,7 +59,7 @@ pub(crate) async fn pull(cri: &Arc<Cri>, request: proto::PullImageRequest) -> Re
     let reference = Reference::parse(&name).map_err(|error| invalid(format!("image {name:?}: {error}")))?;
     let reference = reference.with_default_tag();
     if reference.digest().is_none() {
-        // Without a provider, or if it fails, the name means what it does here.
+        // If there is no image provider, or the query fails, the name is resolved on this machine as usual.
         let _ = query_provider(cri, &reference).await;
     }
     let local = local_image(&cri.daemon.image_store().references(), &reference);

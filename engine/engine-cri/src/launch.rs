@@ -78,12 +78,12 @@ pub(crate) fn create(cri: &Cri, sandbox: &Sandbox, mut config: ContainerConfig) 
     };
     match make() {
         Ok(()) => {
-            // While the lease still keeps them.
+            // Mark the images as in use while the lease still protects them.
             containers::note_images(cri, &container);
             Ok(container)
         }
         Err(status) => {
-            // A record that stays is removed with its sandbox, after the engine's next start.
+            // If this fails, the record is removed together with its sandbox, after the engine's next start.
             let _ = delete(cri, &id);
             Err(status)
         }
@@ -147,7 +147,7 @@ pub(crate) fn set_further_limits(cgroup: &CgroupSet, wanted: &proto::LinuxContai
 /// Kills a sandbox's or a container's processes, and waits for the exit.
 pub(crate) async fn kill(program: &Program) -> Result<Exit> {
     if program.is_running() && program.kill_all().is_err() {
-        // It may end by itself in this moment.
+        // The program may have just exited by itself.
         let _ = program.signal(None, engine_core::signal::KILL).await;
     }
     tokio::time::timeout(KILL_TIMEOUT, program.wait()).await.map_err(|_| {
@@ -166,7 +166,7 @@ pub(crate) async fn clean_up(cri: &Cri, container: &Container) {
         tracing::warn!(container = container.id, %error, "could not clean up after a pod's container");
     }
     if container.state() == proto::ContainerState::ContainerExited {
-        // It is absent after a reboot.
+        // The file no longer exists after a reboot.
         let _ = fs::remove_file(config_path(cri, container));
     }
 }
@@ -203,7 +203,8 @@ fn describe(
         .ok_or_else(|| Status::failed("the container's layer is gone"))?;
     spec.id.clone_from(&container.id);
     add_mounts(cri, &mut spec, config, image, &layer.upper.with_file_name("volumes"))?;
-    // Volatile: no container outlives a reboot, and its end need not wait for the disk.
+    // The overlay is volatile, because a pod's container never outlives a reboot. Its exit therefore need not wait for
+    // a disk sync.
     let lower = layer.lowers.clone();
     let upper = layer.upper.clone();
     let work = layer.work.clone();
@@ -279,7 +280,8 @@ fn create_nested_volume(cri: &Cri, id: &str, target: &str, volume: &Path, inside
     if volume.handle_nofollow(inside).is_ok() {
         return Ok(());
     }
-    // By its descriptor, since a running container may replace any part of its path with a link.
+    // Refer to the directory by its descriptor, because a running container may replace any part of the path with a
+    // symbolic link.
     let directory = volume.make_directory(inside)?;
     let path = format!("/proc/self/fd/{}", directory.as_raw_fd());
     cri.daemon

@@ -17,7 +17,7 @@ pub(crate) async fn sandboxes(
     let filter = request.filter.unwrap_or_default();
     let mut items = Vec::new();
     for sandbox in cri.sandboxes() {
-        // In this order: once listed, it has its program.
+        // Read `is_listed` before the state, because a starting sandbox gets its program before it is marked as listed.
         let is_listed = sandbox.live().is_listed;
         let state = sandbox.state().into();
         let config = &sandbox.config;
@@ -58,7 +58,7 @@ pub(crate) async fn containers(
                 pod_sandbox_id: container.sandbox_id.clone(),
                 metadata: config.metadata.clone(),
                 image: config.image.clone(),
-                // kubelet's garbage collection compares both with the ids of images.
+                // kubelet's garbage collection compares both `image_ref` and `image_id` with image IDs.
                 image_ref: container.image_id.clone(),
                 image_id: container.image_id.clone(),
                 state,

@@ -16,7 +16,7 @@ const CHANGES: [&str; 5] = ["Run", "Create", "Start", "Stop", "Remove"];
 pub(crate) async fn answer(cri: Arc<Cri>, call: Call) -> Result<()> {
     let Call { method, mut receiver, sender, .. } = call;
     let request = receiver.next_encoded().await?.ok_or_else(Status::disconnected)?;
-    // Unread, the end of the request would make HTTP/2 reset the stream.
+    // Read the request to its end, or HTTP/2 would reset the stream.
     receiver.end().await?;
     let name = method.rsplit('/').next().unwrap_or_default();
     let is_change = CHANGES.iter().any(|verb| name.starts_with(verb));
@@ -38,7 +38,8 @@ macro_rules! methods {
             match method {
                 $($path => {
                     let request = Message::decode(request)?;
-                    // Boxed, so that a poll does not allocate the state of the largest call.
+                    // Box each handler's future, so that a frequent status call does not allocate as much as the
+                    // largest handler needs.
                     engine_grpc::frame(&Box::pin($handler(cri, request)).await?, &mut response);
                 })*
                 _ => stream_list(cri, method, request, &mut response).await?,

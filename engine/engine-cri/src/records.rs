@@ -32,7 +32,7 @@ impl Cri {
         let append = || -> io::Result<()> {
             let mut file = File::options().append(true).open(self.daemon.pod_records().join(id))?;
             let length = file.metadata()?.len();
-            // Half an entry would hide all later ones.
+            // Undo a failed write, because a partial entry would make all later entries unreadable.
             file.write_all(&entry.encode_length_delimited_to_vec())
                 .inspect_err(|_| drop(file.set_len(length)))?;
             if entry.ending.is_some() {

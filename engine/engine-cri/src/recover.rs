@@ -79,7 +79,7 @@ async fn adopt(cri: &Cri, id: &str) -> Result<Program, Option<Exit>> {
     match cri.daemon.runtime().adopt(id).await {
         Ok(Adopted::Running(program)) => Ok(program),
         Ok(Adopted::Prepared(program)) => {
-            // Its shim may be giving up in this moment.
+            // This may fail if the shim is already giving up by itself.
             let _ = program.abandon().await;
             Err(None)
         }

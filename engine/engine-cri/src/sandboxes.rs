@@ -36,7 +36,7 @@ pub(crate) async fn run(cri: &Arc<Cri>, request: proto::RunPodSandboxRequest) ->
             "could not clean up after a failed start"
         );
     }
-    // What could not be cleaned up is left to kubelet's garbage collection.
+    // List the sandbox even if its clean-up failed, so that kubelet's garbage collection removes it.
     sandbox.live().is_listed = true;
     outcome.map(|()| Text { text: sandbox.id.clone() })
 }
@@ -63,7 +63,7 @@ async fn set_up(cri: &Arc<Cri>, sandbox: &Arc<Sandbox>, mut spec: Spec) -> Resul
     // The network is made on another thread meanwhile.
     let attaching = network::attach(cri, sandbox);
     let cgroup = write_files(cri, sandbox).and_then(|()| {
-        // Its process has no capability and no /dev.
+        // Devices need no restriction, because the sandbox's process has no capabilities and no `/dev`.
         let limits = Resources { cpu_shares: Some(2), all_devices: true, ..Resources::default() };
         runtime.make_cgroup_below(translate::cgroup_parent(config).as_deref(), id, &limits).map_err(failure)
     });
@@ -124,7 +124,7 @@ async fn tear_down(cri: &Arc<Cri>, sandbox: &Arc<Sandbox>) -> Result<()> {
     let parent = translate::cgroup_parent(&sandbox.config);
     let removal = cri.daemon.runtime().remove_below(parent.as_deref(), &sandbox.id);
     let (detached, removed) = tokio::join!(network::detach(cri, sandbox), removal);
-    // It is absent after a reboot.
+    // The directory no longer exists after a reboot.
     let _ = fs::remove_dir_all(cri.run_directory(&sandbox.id));
     detached?.and(removed.map_err(failure))
 }

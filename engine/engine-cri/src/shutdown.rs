@@ -79,7 +79,7 @@ async fn stop(cri: Arc<Cri>, container: Arc<Container>) {
             );
         }
     }
-    // Or the host would wait for it once more. It may have ended by now.
+    // Kill any remaining processes, or the host's shutdown would wait for them again. They may have exited already.
     let _ = program.kill_all();
 }
 

@@ -63,7 +63,8 @@ impl Daemon {
                 false => Ok(live),
             };
         }
-        // The handle's own namespace keeps them mounted afterwards.
+        // The volumes need to be held only during this call. Afterwards, the returned handle's mount namespace keeps
+        // them mounted.
         let mounts = container.record().mounts.clone();
         let _held = self.hold_volumes(&mounts)?;
         let writable = self.writable(container)?;
@@ -148,7 +149,7 @@ impl Daemon {
         check_writable(&root, directory.as_fd(), container.record().host.readonly_rootfs)?;
         let (_, plain) = decompress(archive).map_err(|e| Error::bad(e.to_string()))?;
         let user = container.record().config.user.clone();
-        // Without a user of the container's, the archive says whose the files are.
+        // Unless the container's user is both requested and set, the files keep the owners recorded in the archive.
         let owner = if as_user && !user.is_empty() { Some(owner_in(&root, &user)?) } else { None };
         let options = ExtractOptions { keep_folders, owner, ..ExtractOptions::default() };
         extract(directory.as_fd(), &mut Reader::new(plain, NoWatch), &options).map_err(|e| {
@@ -216,7 +217,7 @@ fn meets_runtime(live: &SafeRoot, path: &str) -> bool {
         let stat = rustix::fs::fstat(&handle).ok()?;
         Some((kind, stat.st_dev, stat.st_ino))
     };
-    // What is not there is looked for by the caller, who says so.
+    // If the path does not exist, the caller's own lookup reports the error.
     let Some((kind, device, inode)) = found(&path) else { return false };
     let is_top = found("/").is_some_and(|top| (top.1, top.2) == (device, inode));
     is_top || matches!(kind, PROC | SYSFS) || found("/dev").is_some_and(|dev| dev.1 == device)
@@ -246,7 +247,7 @@ fn owner_in(root: &SafeRoot, user: &str) -> Result<(u32, u32)> {
     let text = |path: &str| {
         let file = root.open_file(Path::new(path), libc::O_RDONLY | libc::O_NONBLOCK, 0).ok();
         let mut text = String::new();
-        // One that cannot be read names no user.
+        // An unreadable file is treated as empty.
         file.and_then(|f| std::fs::File::from(f).take(LONGEST_LIST).read_to_string(&mut text).ok());
         text
     };
@@ -268,7 +269,7 @@ impl RequestedPath {
         let bare = path.trim_end_matches('/');
         let is_dot = bare == "." || bare.ends_with("/.");
         let name = match split(&absolute).1.to_string_lossy() {
-            // Its contents are meant, not the directory by its name.
+            // A trailing `.` selects the directory's contents, so the archive omits the directory's name.
             _ if is_dot => ".".into(),
             name if name.is_empty() => "/".into(),
             name => name.into_owned(),

@@ -27,7 +27,7 @@ impl Container {
     pub fn attach(&self, streams: Streams) -> BoxFuture<'_, Result<Attached>> {
         Box::pin(async move {
             let program = {
-                // Checked under this lock, so that a start in between cannot miss the client.
+                // Check for a running program under this lock, so that a concurrent start cannot miss the client.
                 let mut waiting = self.attachers.waiting.lock().expect("no code panics holding it");
                 let Some(program) = self.program() else {
                     let (send, receive) = oneshot::channel();

@@ -46,7 +46,7 @@ impl Host for BuildHost {
             secret_env: Vec::new(),
             is_classic: true,
         };
-        // The classic builder drops the future instead.
+        // `stop` never completes, because the classic builder cancels a step by dropping its future.
         let stop = Box::pin(std::future::pending());
         Box::pin(async move { self.daemon.run_step(step, output, stop).await.map_err(|error| error.message) })
     }
@@ -211,7 +211,7 @@ impl Cleanup {
 }
 
 async fn kill(program: &engine_runtime::Container) {
-    // What is dead already needs no signal.
+    // The program may have exited already.
     let _ = program.kill_all();
     let _ = tokio::time::timeout(std::time::Duration::from_secs(10), program.wait()).await;
 }
@@ -219,7 +219,7 @@ async fn kill(program: &engine_runtime::Container) {
 async fn clean(daemon: &Arc<Daemon>, container: &Arc<Container>) {
     daemon.release_sandbox(container).await;
     daemon.clean_runtime(container).await;
-    // Only the files of its network are there.
+    // The directory holds only the step's network files, so a failure is harmless.
     let _ = std::fs::remove_dir_all(&container.dir);
 }
 
@@ -231,7 +231,7 @@ impl Drop for Cleanup {
         let daemon = self.daemon.clone();
         let container = self.container.clone();
         let program = self.program.lock().expect("no code panics holding it").take();
-        // The builder touches the layer next: the step must be gone by then, so this blocks for a moment.
+        // Block until the step is gone, because the builder accesses the step's layer next.
         let ended = std::thread::spawn(move || {
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
             let Ok(runtime) = runtime else { return };
@@ -242,7 +242,7 @@ impl Drop for Cleanup {
                 clean(&daemon, &container).await;
             });
         });
-        // A panic in there was printed already.
+        // If the thread panicked, the panic has already been printed.
         let _ = ended.join();
     }
 }
@@ -428,7 +428,7 @@ fn restrict_network_files(mounts: &mut Vec<Mount>) {
 /// Adds a build step's host name to its hosts file, so that the name resolves even if the step has no IP address of its
 /// own.
 fn add_own_name(hosts: &Path, name: &str) -> std::io::Result<()> {
-    // A step in another container's network has that one's file.
+    // A step that shares another container's network uses that container's hosts file, and has none of its own.
     let Ok(text) = std::fs::read_to_string(hosts) else { return Ok(()) };
     if text.split_whitespace().any(|word| word == name) {
         return Ok(());

@@ -80,13 +80,13 @@ impl Container {
     /// still request its output. The delay ends as soon as a client waits for the removal.
     pub(crate) async fn before_removal(&self) {
         let mut joined = std::pin::pin!(self.removal_waiters.joined.notified());
-        // From here on no one who joins is missed.
+        // Register before reading the count, so that a waiter that joins in between is not missed.
         joined.as_mut().enable();
         if self.removal_waiters.count.load(Ordering::SeqCst) > 0 {
             return;
         }
         if let Some(left) = self.younger_than(SHORTEST_LIFE) {
-            // Either will do.
+            // Continue when a waiter joins or the delay expires.
             let _ = tokio::time::timeout(left, joined).await;
         }
     }
@@ -118,7 +118,7 @@ async fn finish(container: &Arc<Container>) {
         return;
     }
     let _waiter = container.removal_waiters.join();
-    // If it stays, the caller reports the conflict.
+    // If the container is not removed, the caller reports the conflict.
     container.wait_at_most(REMOVAL, |state| state.is_removed() || state.removal_error.is_some()).await;
 }
 

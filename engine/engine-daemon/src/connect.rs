@@ -131,7 +131,8 @@ impl Daemon {
         }
         settings.network_id.clone_from(&network.id);
         let (previous, alive) = {
-            // A prune either comes first, or sees that the container lists the network.
+            // Hold the network editor, so that a concurrent prune either finishes first or sees that the container uses
+            // the network.
             let editor = self.edit_networks();
             editor.find(&network.id)?;
             let mut record = container.record();
@@ -176,7 +177,7 @@ impl Daemon {
                 return Err(Error::bad(HOST_NETWORK));
             }
             if !record.networks.contains_key(&network.name) {
-                // Two places of Docker's say it, one with an article.
+                // Docker has two versions of this message. The version for a stopped container includes "the".
                 let the = if record.state.is_alive() { "" } else { "the " };
                 return Err(Error::internal(format!(
                     "container {} is not connected to {the}network {}",

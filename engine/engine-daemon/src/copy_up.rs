@@ -18,7 +18,7 @@ impl Daemon {
     /// anything was copied.
     pub(crate) fn copy_up(&self, id: &str, mount: &Mounted, directory: &Path) -> Result<bool> {
         let wrong = |error: std::io::Error| {
-            // As from an NFS server that maps root to nobody.
+            // Permission is denied, for example, by an NFS server that maps root to `nobody`.
             let is_denied = error.kind() == std::io::ErrorKind::PermissionDenied;
             let hint = if is_denied { "; the mount option `nocopy` leaves the volume as it is" } else { "" };
             Error::internal(format!(
@@ -28,7 +28,7 @@ impl Daemon {
         };
         let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
         let top = rustix::fs::open(directory, flags, Mode::empty()).map_err(|e| wrong(e.into()))?;
-        // Only a part that is there is filled; a start will say that it is missing.
+        // Skip a subpath that does not exist. The error is reported when the container starts.
         let Some(volume_dir) = part_of(top, &mount.subpath) else { return Ok(false) };
         // In any other directory, a fill that looks interrupted may be another engine's, and still under way.
         let is_ours =

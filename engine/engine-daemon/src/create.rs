@@ -50,7 +50,7 @@ impl Daemon {
         Box::pin(async move {
             self.finish_removal(&request.name).await;
             let daemon = self.clone();
-            // On a task of its own: a client that hangs up must not leave half a container.
+            // Run in a separate task, so that a client that disconnects cannot leave a half-created container.
             let made = tokio::task::spawn_blocking(move || daemon.create_blocking(request, platform)).await;
             made.map_err(|e| Error::internal(format!("creating the container failed: {e}")))?
         })
@@ -63,7 +63,7 @@ impl Daemon {
     ) -> Result<Created> {
         self.name_host_network(&mut request.host);
         request.check(&LocalSystem)?;
-        // Keeps its images until it is listed among their users.
+        // The lease protects the container's images until the container is registered as their user.
         let images = self.store.lease();
         let image = match request.config.image.as_str() {
             "" => None,
@@ -81,7 +81,7 @@ impl Daemon {
             self.volumes.roll_back(&id);
             self.containers.release(&name);
             self.store.remove_writable(&id);
-            // It may never have been made.
+            // The directory may never have been created.
             let _ = std::fs::remove_dir_all(self.container_dir(&id));
         }
         made
@@ -113,14 +113,14 @@ impl Daemon {
     /// Looks up the containers that a request names.
     fn resolve_containers(&self, host: &mut HostConfig) -> Result<()> {
         if let Some(other) = host.network_of() {
-            // One that is not there yet is looked for at the start.
+            // If the other container does not exist yet, it is looked up when this container starts.
             if let Ok(other) = self.containers.find(other) {
                 host.network_mode = format!("container:{}", other.id);
             }
         }
         for mode in [&host.pid_mode, &host.ipc_mode] {
             if let Some(other) = mode.strip_prefix("container:") {
-                // Not "not found": for that, clients would pull the image.
+                // Report a bad request, because clients react to "not found" by pulling the image.
                 self.containers.find(other).map_err(|e| Error::bad(e.message))?;
             }
         }
@@ -162,7 +162,7 @@ impl Daemon {
         }
         let (mounts, filled) = self.create_volumes(id, planned)?;
         record.mounts = mounts;
-        // A container that outlives a power cut needs its image and its volumes.
+        // Sync the image and the filled volumes, because the container will need them after a power cut.
         if !record.host.auto_remove {
             if let Some(image) = image {
                 self.store.settle(&image.config.rootfs.diff_ids, DATA_SYNC);
@@ -175,7 +175,8 @@ impl Daemon {
         let dir = self.container_dir(id);
         std::fs::create_dir_all(dir.join("mounts"))?;
         let container = Arc::new(Container::new(dir, record));
-        // The names of both directories must survive as well.
+        // Sync the parent directories too, so that the layer's directory and the container's directory survive a power
+        // cut.
         container.save_new(&self.store.writable_files(id), &self.config.data_root.join("containers"))?;
         self.containers.insert(container.clone());
         self.emit_container(&container, "create");
@@ -186,7 +187,7 @@ impl Daemon {
         let mut inherited: Vec<Mounted> = Vec::new();
         for spec in host.volumes_from.iter().flatten() {
             let (name, rw) = mounts::split_volumes_from(spec).map_err(Error::bad)?;
-            // Not "not found": for that, clients would pull the image.
+            // Report a bad request, because clients react to "not found" by pulling the image.
             let other = self.containers.find(name).map_err(|e| Error::bad(e.message))?;
             for mount in &other.record().mounts {
                 let mount = Mounted { rw: mount.rw && rw, no_copy: true, ..mount.clone() };
@@ -211,7 +212,8 @@ impl Daemon {
                     ..Volume::default()
                 };
                 let (volume, is_new) = self.create_volume_for(wanted, Some(id))?;
-                // Only a mount of `--volumes-from` has its source already. An empty volume is no substitute for that one.
+                // Only mounts from `--volumes-from` already have a source. If such a volume had to be created, the
+                // original was removed, and an empty volume is no substitute.
                 if is_new && mount.source == self.volumes.data_dir(&volume.name) {
                     return Err(Error::bad(format!(
                         "volume {} of --volumes-from has been removed",
@@ -246,7 +248,7 @@ impl Daemon {
             Backing::Bind(path) => path,
             _ => mount.source.clone(),
         };
-        // A start reports a directory that is missing.
+        // A missing directory is reported when the container starts.
         if !directory.is_dir() {
             return Ok(None);
         }
@@ -264,7 +266,7 @@ impl Daemon {
         match engine_runtime::mount_root(&super::resolve::overlay(&writable, false), &[], &mounts_dir)?
             .make_directory(path)
         {
-            // The start reports this, with an exit code.
+            // These errors are reported, with an exit code, when the container starts.
             Err(error) if matches!(error.kind(), ErrorKind::NotADirectory | ErrorKind::AlreadyExists) => {
                 Ok(())
             }
@@ -275,7 +277,7 @@ impl Daemon {
     /// Returns the networks that the container will join when it starts.
     fn planned_networks(&self, request: &CreateRequest) -> Result<BTreeMap<String, EndpointSettings>> {
         let networks = request.networks(|called| self.network_name(called))?;
-        // A network may be created between now and the start, which checks again.
+        // Skip missing networks, which may be created before the container starts. The start checks them again.
         for (name, settings) in networks.iter().filter(|(name, _)| self.networks.find(name).is_ok()) {
             self.check_endpoint(name, settings)?;
         }

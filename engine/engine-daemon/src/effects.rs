@@ -143,7 +143,8 @@ impl Daemon {
     }
 
     async fn program_ended(self: &Arc<Self>, container: &Arc<Container>, exit: Exit) {
-        // Queue for the lock before clients know: a start that follows at once must come after the clean-up.
+        // Queue for the lock before clients learn of the exit, so that an immediate start request runs after the
+        // clean-up.
         let mut locking = std::pin::pin!(container.lifecycle.lock());
         let at_once = tokio::select! {
             biased;
@@ -154,7 +155,7 @@ impl Daemon {
             self.networks.leaving.begin(record);
             record.exited(exit, self.stopping())
         });
-        // The waiters are on this thread's queue, which the clean-up blocks.
+        // Let the waiters run first. Their tasks are queued on this thread, which the clean-up will block.
         tokio::task::yield_now().await;
         let _lock = match at_once {
             Some(lock) => lock,

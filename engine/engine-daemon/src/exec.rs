@@ -150,7 +150,7 @@ impl Daemon {
         let daemon = self.clone();
         Box::pin(async move {
             let stream = daemon.start_exec(&container, &session).await?;
-            // Reads the session to its end, which comes with the container's at the latest.
+            // This task reads until the session ends, which is at the latest when the container exits.
             tokio::spawn(
                 async move { daemon.drain_exec(&container, &session, stream, 0, &mut Vec::new()).await },
             );

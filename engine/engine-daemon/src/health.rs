@@ -72,7 +72,7 @@ impl Daemon {
         };
         let program = container.program();
         let mut kept = Vec::new();
-        // One byte more shows that there was more.
+        // Keep one extra byte to detect truncated output.
         let run = self.run_exec(container, &session, health::KEPT_OUTPUT + 1, &mut kept);
         let done = tokio::time::timeout(limit, run).await;
         let output = health::shown(&kept);
@@ -81,7 +81,7 @@ impl Daemon {
             Ok(Err(error)) => (-1, error.message),
             Err(_) => {
                 if let Some(program) = program {
-                    // It may have ended in this very moment.
+                    // The health check may have just exited by itself.
                     let _ = program.signal(Some(&session.id), libc::SIGKILL).await;
                 }
                 self.note_exec_end(container, &session, 137);

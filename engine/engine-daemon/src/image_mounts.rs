@@ -28,7 +28,7 @@ impl Daemon {
     ) -> Result<()> {
         let mounts = planned.iter_mut().map(|planned| &mut planned.mount).filter(|mount| mount.is_image());
         for (number, mount) in mounts.enumerate() {
-            // One of `--volumes-from` has its image already.
+            // A mount inherited through `--volumes-from` already has its image ID.
             if mount.data.is_empty() {
                 // Not "not found": for that, clients would pull the container's own image.
                 let image = images.lookup(&mount.name).map_err(|error| Error::bad(error.report()))?;
@@ -73,7 +73,7 @@ impl Daemon {
         let dir = self.image_mounts_dir(container);
         let Ok(entries) = std::fs::read_dir(&dir) else { return };
         for path in entries.flatten().map(|entry| entry.path()).chain([dir]) {
-            // Not each is a mount point.
+            // Not all of these paths are mount points.
             let _ = unmount(&path, UnmountFlags::DETACH);
             if let Err(error) = std::fs::remove_dir(&path) {
                 tracing::warn!(%container, %error, "could not unmount an image");

@@ -24,7 +24,8 @@ fn wrong_platform(name: &str, wanted: &Platform, own: &Platform) -> Error {
 pub(super) fn image_to_run(images: &Lease, name: &str, platform: Option<&Platform>) -> Result<Arc<Image>> {
     let named = images.lookup(name)?;
     let Some(wanted) = platform else { return Ok(named) };
-    // Not every arm64 CPU runs 32-bit programs, and an emulated one is asked for to test that very architecture.
+    // Reject a 32-bit ARM image if arm64 was requested. Not every arm64 CPU runs 32-bit programs, and a user who
+    // emulates arm64 wants to test exactly that architecture.
     let is_meant = |image: &Arc<Image>| wanted.architecture != "arm64" || image.config.architecture != "arm";
     let found = images.for_platform(named.clone(), wanted).filter(is_meant);
     found.ok_or_else(|| wrong_platform(name, wanted, &named.platform()))
@@ -103,7 +104,8 @@ impl Daemon {
                 (Removed::Untagged(_), Some(id)) => self.emit_image("untag", id, &id.to_string()),
                 (Removed::Deleted(id), _) => {
                     let text = id.to_string();
-                    // Layers are reported with images; only images have been known by an id.
+                    // `Deleted` entries include layers as well as images. If `image` is given, emit an event only for
+                    // that image.
                     if image.is_none_or(|i| i.to_string() == text) {
                         self.events.emit("image", "delete", &text, attributes([("name", &text)]));
                     }
@@ -183,7 +185,7 @@ impl Daemon {
         let ids: Vec<_> =
             names.iter().filter_map(|name| store.lookup(name).ok()).map(|image| image.id).collect();
         tokio::task::spawn_blocking(move || match store.save(&items, &mut out) {
-            // A receiver that is gone needs no end.
+            // A failed flush is harmless, because it means that the reader is gone.
             Ok(()) => drop(out.flush()),
             Err(error) => out.fail(std::io::Error::other(error.report())),
         });

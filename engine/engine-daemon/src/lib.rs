@@ -174,8 +174,8 @@ impl Daemon {
             stopping: AtomicBool::new(false),
             config,
         });
-        // Bridges and rules take as long to make as all the rest, and an engine without containers has
-        // no need for them yet.
+        // Defer the bridges and firewall rules on a new engine, which has no containers that need them. Creating them
+        // takes as long as the rest of the startup.
         let later = daemon.is_new()?;
         if !later {
             daemon.make_bridges();
@@ -187,7 +187,8 @@ impl Daemon {
         if later {
             let daemon = daemon.clone();
             tokio::spawn(async move {
-                // A client that waited for the engine to serve goes first.
+                // First serve the clients that were waiting for the engine to start, unless a request needs the
+                // networks.
                 let _ = tokio::time::timeout(FIRST_CALLS, daemon.networks.are_wanted()).await;
                 let maker = daemon.clone();
                 let thread = std::thread::Builder::new().name("networks".to_owned());
@@ -243,7 +244,7 @@ impl Daemon {
         tokio::spawn(async move {
             self.networks.once_up().await;
             let Ok(monitor) = engine_net::dual_stack::Monitor::new() else { return };
-            // The rules are older than the monitor, so the first check does not wait for a change.
+            // The rules may have changed before the monitor was created, so check once before waiting for a change.
             loop {
                 self.networks.overlays.filter.heal();
                 match self.networks.firewall.heal() {

@@ -25,7 +25,8 @@ impl Daemon {
             let (name, alias) = split(link);
             let missing = |e: Error| Error::bad(format!("could not get container for {name}: {}", e.message));
             let mut other = self.containers.find(name).map_err(missing)?;
-            // One that has its network from another is reached there. The way there has an end.
+            // If the target shares another container's network, link to the network's owner. The limit guarantees that
+            // the loop ends.
             for _ in 0..16 {
                 let Some(next) = other.record().host.network_of().map(str::to_owned) else { break };
                 other = self.containers.find(&next).map_err(missing)?;

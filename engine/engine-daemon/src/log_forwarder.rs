@@ -70,7 +70,7 @@ pub(crate) async fn start(record: &Record, spec: &Spec, pid: i32) -> io::Result<
     command.arg0("engined").arg(ARGUMENT).stdin(Stdio::piped()).stdout(Stdio::piped());
     let mut child = command.spawn()?;
     let (mut input, mut output) = child.stdin.take().zip(child.stdout.take()).expect("both are piped");
-    // Reaps it, whenever it ends.
+    // Reap the forwarder when it exits.
     tokio::spawn(async move { drop(child.wait().await) });
     let mut answer = String::new();
     let exchange = async {
@@ -86,7 +86,7 @@ pub(crate) async fn start(record: &Record, spec: &Spec, pid: i32) -> io::Result<
 pub fn run() -> ExitCode {
     let prepared = prepare();
     let answer = prepared.as_ref().map_or_else(ToString::to_string, |_| READY.to_owned());
-    // If the engine is gone, the shim gives up and this process follows.
+    // The write fails if the engine is gone. The shim then gives up, and this process exits after it.
     let _ = io::stdout().write_all(answer.as_bytes()).and_then(|()| io::stdout().flush());
     let Ok((job, log, shim)) = prepared else { return ExitCode::FAILURE };
     // Closes the pipe, which ends the answer.
@@ -137,7 +137,7 @@ fn forward(job: &Job, mut log: LogFile, mut watch: LogWatch) -> io::Result<()> {
     let mut entry = Entry::default();
     let mut connection = None;
     loop {
-        // Check first, read then: what was written before the end or a rotation is not missed.
+        // Check for an exit or a rotation before reading, so that no line written before either event is missed.
         let ended = ENDED.get().is_some();
         let next = log.successor(job)?;
         while let Some(line) = log.lines.next_line()? {
@@ -176,7 +176,8 @@ impl LogFile {
     /// remaining file. Returns `None` if there is no newer file.
     fn successor(&self, job: &Job) -> io::Result<Option<Self>> {
         let mut newer = None;
-        // Rotation moves files in this direction too, so none is skipped while it happens.
+        // Scan from newest to oldest. Rotation moves files in the same direction, so a concurrent rotation cannot hide
+        // a file.
         for number in 0..job.files {
             let suffix = if number == 0 { String::new() } else { format!(".{number}") };
             let Ok(file) = File::open(format!("{}{suffix}", job.path.display())) else { continue };
@@ -193,7 +194,8 @@ impl LogFile {
 fn send(job: &Job, connection: &mut Option<File>, message: &[u8]) {
     let address = job.destination.address();
     for attempt in 0_u64.. {
-        // A server sends nothing but its end; a write after that would succeed and be lost.
+        // Check whether the server has closed the connection. A write after the close would succeed, but the message
+        // would be lost.
         let is_open = |mut socket: &File| {
             !is_readable(socket, 0) || socket.read(&mut [0; 512]).is_ok_and(|length| length > 0)
         };
@@ -203,7 +205,7 @@ fn send(job: &Job, connection: &mut Option<File>, message: &[u8]) {
             Err(error) if error.raw_os_error() == Some(libc::EMSGSIZE) => {
                 return warn(&job.container, "a line with its fields is too long for the log server");
             }
-            // The first failure may be that of an old connection.
+            // Retry immediately, because the first attempt may have used a stale connection.
             Err(_) if attempt == 0 => continue,
             Err(error) if attempt == 1 => {
                 warn(&job.container, &format!("could not reach the log server, trying again: {error}"));
@@ -260,6 +262,6 @@ fn is_readable(fd: &impl AsRawFd, milliseconds: i32) -> bool {
 }
 
 fn warn(container: &str, message: &str) {
-    // The engine's log may have gone with the engine.
+    // The engine's stderr may be closed if the engine has exited.
     let _ = writeln!(io::stderr(), "warning: container {container}: {message}");
 }

@@ -41,7 +41,7 @@ impl Daemon {
     /// Writes the network files for a start. As in Docker, the previous run's changes are discarded.
     pub(crate) fn write_files(&self, container: &Container, record: &Record) -> Result<()> {
         let generated = self.generate_files(record);
-        // In place, because containers that share the network may have them mounted.
+        // Write the files in place, because containers that share the network may have them mounted.
         let write = |name: &str, text: &str| std::fs::write(container.dir.join(name), text);
         write("resolv.conf", &generated.resolv_conf)?;
         write("hosts", &generated.hosts)?;
@@ -109,15 +109,15 @@ impl Daemon {
             entries.push((link.address.to_string(), link.names()));
         }
         let name = match record.config.domainname.as_str() {
-            // A name with dots is known by its first word too.
+            // A host name with dots also gets its first label as an alias.
             "" => match record.config.hostname.split_once('.') {
                 Some((first, _)) => format!("{} {first}", record.config.hostname),
                 None => record.config.hostname.clone(),
             },
             domain => format!("{0}.{domain} {0}", record.config.hostname),
         };
-        // Programs advertise the address of their host name, which peers can reach neither on the gateway bridge
-        // nor in the ingress network.
+        // Programs advertise the address that their host name resolves to. Avoid addresses on the gateway bridge and
+        // the ingress network, which peers cannot reach.
         let is_ingress = |id: &str| self.networks.find(id).is_ok_and(|network| network.role == Role::Ingress);
         let is_named = |id: &str| {
             record.networks.values().any(|it| it.network_id == id)

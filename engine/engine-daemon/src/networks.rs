@@ -152,7 +152,7 @@ impl Networks {
         for entry in std::fs::read_dir(&dir)? {
             let path = entry?.path();
             if path.extension().is_some_and(|e| e == "new") {
-                // A write that was interrupted. If it stays, it does no harm.
+                // An interrupted write left this file. Failing to remove it is harmless.
                 let _ = std::fs::remove_file(&path);
             }
             if path.extension().is_none_or(|e| e != "json") {
@@ -186,7 +186,8 @@ impl Networks {
             stage: watch::Sender::new(Stage::Idle),
         };
         networks.make_predefined(config)?;
-        // Before the first request is answered: a client may start what relies on it.
+        // Enable forwarding before the first request is answered, because a client may then start something that relies
+        // on forwarding.
         networks.forward(config);
         Ok(networks)
     }
@@ -266,7 +267,7 @@ impl Networks {
 
     /// Waits until the initial bridges and firewall are set up, without triggering the setup.
     pub(crate) async fn once_up(&self) {
-        // The sender is ours, so that this cannot fail.
+        // This cannot fail, because `self` owns the sender.
         let _ = self.stage.subscribe().wait_for(|stage| *stage == Stage::Up).await;
     }
 

@@ -37,7 +37,7 @@ impl Daemon {
             self.networks.are_up().await;
             let Some(drained) = self.networks.overlays.without_local_backends() else { return Ok(()) };
             let daemon = self.clone();
-            // It logs what fails.
+            // `set_swarm_networks` logs its own failures.
             blocking(move || Ok(daemon.set_swarm_networks(drained))).await.map(drop)
         })
     }
@@ -48,7 +48,7 @@ impl Daemon {
             self.networks.are_up().await;
             let Some(closed) = self.networks.overlays.without_ingress_backends() else { return Ok(()) };
             let daemon = self.clone();
-            // It logs what fails.
+            // `set_swarm_networks` logs its own failures.
             blocking(move || Ok(daemon.set_swarm_networks(closed))).await.map(drop)
         })
     }

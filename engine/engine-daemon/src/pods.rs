@@ -136,7 +136,8 @@ impl Daemon {
                 user.container
             )));
         }
-        // For a container that has been created since: only a running one withstands a forced removal.
+        // A container may have been created since the check above. Report it as running, because only a running
+        // container blocks a forced removal.
         let used = |id: &ImageId| {
             let users = self.docker_users_of_image(id).into_iter();
             users.map(|user| Usage { running: true, ..user }).collect()

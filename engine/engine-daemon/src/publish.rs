@@ -156,7 +156,7 @@ mod tests {
         publish(&ports, &record, &Target::default(), &mut published).unwrap();
         assert!(published.is_empty(), "no way, no ports");
         let number = before[0].host_port;
-        // Another program may have taken it meanwhile.
+        // Another program may have taken the port meanwhile.
         let again = ports.reserve(Protocol::Tcp, &[before[0].host_ip], Some(number..=number));
         assert!(matches!(again, Ok(_) | Err(NetError::PortInUse { .. })), "not given back: {again:?}");
     }

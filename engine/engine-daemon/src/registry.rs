@@ -74,7 +74,7 @@ impl Daemon {
             let daemon = self.clone();
             let target = reference.clone();
             let (_caller, abandoned) = tokio::sync::oneshot::channel::<()>();
-            // On a thread of its own: the registry client's future does not move between threads.
+            // Use a dedicated thread, because the registry client's future cannot move between threads.
             let work = move || {
                 let registry = daemon.registry();
                 let store = daemon.store.lease();
@@ -82,7 +82,7 @@ impl Daemon {
                 tokio::runtime::Handle::current().block_on(async {
                     tokio::select! {
                         pushed = push => pushed,
-                        // Frees its upload slots; no caller is left to see the result.
+                        // The caller is gone, so the result does not matter. Dropping the push frees its upload slots.
                         _ = abandoned => Ok(()),
                     }
                 })
@@ -120,7 +120,7 @@ impl Daemon {
             let mut download = self.registry().download(url).await?;
             let (sender, reader) = pipe();
             let url = url.to_owned();
-            // Ends with the file, or when the reader is dropped.
+            // This task ends when the download finishes or the reader is dropped.
             tokio::spawn(async move {
                 loop {
                     match download.chunk().await {

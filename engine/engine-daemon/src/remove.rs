@@ -42,7 +42,8 @@ impl Daemon {
         let gone = container.clone();
         let erased = tokio::task::spawn_blocking(move || {
             let dir = daemon.container_dir(&gone.id);
-            // First what makes it a container: a crash from here on leaves only waste, which is swept at start.
+            // Remove the record first. A crash after that leaves only orphaned files, which the engine removes at its
+            // next start.
             let description = dir.join("container.json");
             std::fs::remove_file(&description).or_else(ignore_missing)?;
             daemon.store.remove_writable(&gone.id);

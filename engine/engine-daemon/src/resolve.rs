@@ -23,7 +23,7 @@ impl Daemon {
         let host = &record.host;
         let resolved = spec::Resolved {
             namespaces: self.namespaces(host, net)?,
-            // A build step has a layer of the builder's.
+            // A build step may have no writable layer in the store, because the builder supplies its root file system.
             rootfs: self
                 .store
                 .writable(&record.id)

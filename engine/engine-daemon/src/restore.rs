@@ -41,8 +41,9 @@ impl Daemon {
         for container in self.containers.all() {
             self.add_in_order(container, &mut order, &mut seen);
         }
-        // Now that the ports of running containers are known, and before any other starts: a connection that begins
-        // without the rules is never masqueraded, and networks would not be isolated.
+        // Write the firewall after the ports of running containers are known, but before any other container starts.
+        // Without the rules, networks would not be isolated, and connections opened in the meantime would never be
+        // masqueraded.
         if !order.is_empty() {
             self.make_firewall();
         }
@@ -89,7 +90,7 @@ impl Daemon {
             let path = entry?.path();
             match RecordFile::read::<Record>(&path) {
                 Ok(Some(mut record)) => {
-                    // Where its volumes are is known from their names: the data root may have moved.
+                    // Recompute each volume's path from its name, because the data root may have moved.
                     for mount in record.mounts.iter_mut().filter(|m| m.is_volume()) {
                         mount.source = self.volumes.data_dir(&mount.name);
                         self.volumes.add_reference(&mount.name, &record.id);
@@ -103,7 +104,7 @@ impl Daemon {
                     }
                     self.containers.insert(Arc::new(Container::new(path, record)));
                 }
-                // A creation that was never answered, or a removal that was.
+                // A directory without a record is left over from an incomplete creation or removal.
                 Ok(None) => std::fs::remove_dir_all(&path)?,
                 Err(error) => {
                     tracing::error!(path = %path.display(), %error, "unreadable container is left alone")
@@ -119,7 +120,7 @@ impl Daemon {
                 self.adopt_running(container, program).await
             }
             Ok(Adopted::Running(program)) => {
-                // The previous engine was killed before it could stop it.
+                // The previous engine was killed before it could stop this container.
                 if let Err(error) = program.kill_all() {
                     tracing::warn!(container = %container.id, error = %chain(&error), "could not kill the container");
                 }
@@ -128,7 +129,7 @@ impl Daemon {
                 Found::Exited(exit_of(&program.wait().await))
             }
             Ok(Adopted::Prepared(program)) => {
-                // Its start was never acknowledged.
+                // The container's start was never acknowledged, so it can be abandoned.
                 let _ = program.abandon().await;
                 program.wait().await;
                 Found::Nothing
@@ -147,7 +148,7 @@ impl Daemon {
         program: engine_runtime::Container,
     ) -> Found {
         container.set_program(Some(program.clone()));
-        // The previous engine has reported these.
+        // The previous engine has already reported these out-of-memory events.
         container.shortages.store(program.memory_shortages(), Ordering::Relaxed);
         if let Err(error) = self.adopt_sandbox(container).await {
             tracing::error!(container = %container.id, %error, "could not take over the container's network");

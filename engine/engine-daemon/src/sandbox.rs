@@ -137,7 +137,7 @@ impl Daemon {
 
     /// Follows a chain of `--network container:` references, and returns the container that owns the network.
     fn network_owner(&self, mut container: Arc<Container>) -> Arc<Container> {
-        // None can join one that was made after it, so this comes to an end.
+        // This loop assumes that the references do not form a cycle of several containers.
         loop {
             let next = container.record().host.network_of().and_then(|name| self.containers.find(name).ok());
             match next {
@@ -153,7 +153,7 @@ impl Daemon {
         let mut sandbox = Sandbox::new(Netns::create(&path)?);
         record.sandbox = path.display().to_string();
         let done = self.join_networks(&mut sandbox, &mut record);
-        // Stored also after a failure, for `release_sandbox`.
+        // Store the sandbox even after a failure, so that `release_sandbox` can clean it up.
         container.record().set_network(&record);
         *container.network.lock().expect("no code panics holding it") = Some(sandbox);
         done.map(|()| record)
@@ -172,7 +172,8 @@ impl Daemon {
             self.join_network(sandbox, record, name, &interface, gateways.by(name))?;
         }
         self.use_gateway_bridge(sandbox, record, &gateways, gateways.by(GATEWAY_BRIDGE))?;
-        // Until it had an address there, a network could be replaced by another of its name.
+        // Check the gateways again. Until the container had an address in a network, that network could be replaced by
+        // another with the same name.
         if self.gateways(record) != gateways {
             return self.choose_gateways(sandbox, record);
         }
@@ -329,7 +330,7 @@ impl Daemon {
         let mut record = container.record().clone();
         let journal = Journal::begin(container)?;
         if slot.is_none() && !record.config.network_disabled {
-            // It was started in the network `none`, with a namespace that the shim made.
+            // The container was started in the network `none`, with a namespace that the shim made.
             let path = self.netns_path(&container.id);
             *slot = Some(Sandbox::new(Netns::pin(&container.running_program()?.namespace("net"), &path)?));
             record.sandbox = path.display().to_string();
@@ -398,13 +399,14 @@ impl Daemon {
                 return true;
             };
             tracing::warn!(container = %container.id, error = %chain(&error), "could not take the published port again");
-            // It went to another container before this record was saved.
+            // `PortAllocated` means that another container got the port before this record was updated, so drop the
+            // port from the record.
             !matches!(error, NetError::PortAllocated { .. })
         });
         container.record().set_network(&record);
         let mut sandbox = Sandbox { endpoints, ..Sandbox::new(ns) };
         let opened = self.open_firewall(&record, &mut sandbox);
-        // Stored also after a failure, for `release_sandbox`.
+        // Store the sandbox even after a failure, so that `release_sandbox` can clean it up.
         *container.network.lock().expect("no code panics holding it") = Some(sandbox);
         opened?;
         if self.config.relay {
@@ -428,7 +430,8 @@ impl Daemon {
             let sandbox = std::mem::take(&mut record.sandbox);
             (sandbox, std::mem::take(&mut record.endpoints), std::mem::take(&mut record.published))
         };
-        // First nothing leads there any more, then another may have the addresses.
+        // Remove the firewall rules and DNS names before releasing the addresses, which another container may then
+        // reuse.
         if let Some(sandbox) = &sandbox
             && let Err(error) = self.networks.firewall.change(&sandbox.openings, &Openings::default())
         {
@@ -436,7 +439,8 @@ impl Daemon {
         }
         self.withdraw_names(&container.id);
         self.networks.moved.add(&published);
-        // Without a sandbox these are ports of a run under an earlier engine, which another container may have by now.
+        // Without a sandbox, the ports were reserved by an earlier engine process. Do not release them, because another
+        // container may hold them by now.
         if sandbox.is_some() {
             for port in &published {
                 self.networks.ports.release(port.protocol, port.host_ip, port.host_port);

@@ -62,7 +62,7 @@ impl Journal {
 
     /// Deletes the journal, once the saved record matches the namespace again.
     pub(crate) fn end(container: &Container) {
-        // If it stays, a repair finds nothing to do.
+        // A leftover journal is harmless, because a repair would find nothing to do.
         let _ = std::fs::remove_file(container.dir.join(FILE));
     }
 }

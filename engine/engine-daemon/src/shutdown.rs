@@ -55,7 +55,8 @@ impl Daemon {
             } else {
                 Ending::WithEngine
             };
-            // Twice: what the agent fails to stop comes afterwards.
+            // Allow twice the time, because the swarm agent stops its tasks first, and the engine then stops any that
+            // remain.
             extend_timeout(self.time_for(&running, ending).saturating_add(2 * HANDOVER).saturating_mul(2));
             let (tasks, plain): (Vec<_>, Vec<_>) =
                 running.into_iter().partition(|it| task_of(&it.record()).is_some());
@@ -111,7 +112,7 @@ impl Daemon {
     async fn stop_with_engine(self: Arc<Self>, container: Arc<Container>, ending: Ending) {
         let record = container.record().clone();
         let seconds = if record.state.is_stopping() {
-            // Many programs take a second signal for the order to quit at once.
+            // Wait instead of signalling again, because many programs quit immediately on a second signal.
             container.wait_at_most(record.stop_timeout(None), |state| state.exits > record.state.exits).await;
             Some(0)
         } else {

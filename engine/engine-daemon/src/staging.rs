@@ -38,7 +38,7 @@ pub(crate) fn settle(directory: BorrowedFd<'_>) -> io::Result<()> {
     for name in dirfd::entries(complete.as_fd())? {
         match rustix::fs::renameat_with(&complete, &name, directory, &name, RenameFlags::NOREPLACE) {
             Err(Errno::EXIST) => {}
-            // The name is free, but the file system lacks the flag.
+            // The name is free, but the file system does not support `NOREPLACE`.
             Err(Errno::INVAL) => rustix::fs::renameat(&complete, &name, directory, &name)?,
             moved => moved?,
         }

@@ -69,7 +69,8 @@ impl Networks {
         let Connection { client, called, server } = *connection;
         if ports.contains(&(called.is_ipv6(), called.port())) {
             let leads = self.firewall.leads(called).unwrap_or(called);
-            // One that nothing redirected may be with another host.
+            // A connection that was not redirected may be to the same port on another host, so it counts only if its
+            // destination is local.
             if leads != server && (called != server || is_local(called.ip())) {
                 return true;
             }

@@ -39,7 +39,8 @@ impl Daemon {
             match self.query_swarm("/_info").await {
                 Ok(info) => serde_json::from_slice(&info).ok(),
                 Err(Error::Inactive) => None,
-                // Without the role, Docker's client would tell a slow manager's user to run `docker swarm init`.
+                // Include the last known role. Otherwise, if a manager is merely slow, Docker's client would suggest
+                // `docker swarm init`.
                 Err(error @ Error::Timeout) => Some(json!({
                     "LocalNodeState": "error",
                     "ControlAvailable": self.was_swarm_manager.load(Ordering::Relaxed),

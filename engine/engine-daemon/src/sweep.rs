@@ -27,7 +27,7 @@ impl Daemon {
         strays.extend(shims.into_iter().filter(|id| self.is_stray(id)));
         for id in strays {
             self.end_stray(&id).await;
-            // Only a build step has it.
+            // This directory exists only for build steps.
             let _ = std::fs::remove_dir_all(builds.join(&id));
         }
         engine_build::solve::remove_leftover_mounts(&self.build_mounts());
@@ -46,12 +46,12 @@ impl Daemon {
         match self.runtime.adopt(id).await {
             Ok(Adopted::Running(program) | Adopted::Prepared(program)) => {
                 tracing::info!(container = %id, "ending a program that belongs to no container");
-                // It may end by itself in this moment.
+                // The program may have just exited by itself.
                 let _ = program.kill_all();
                 let _ = program.signal(None, libc::SIGKILL).await;
                 let _ = tokio::time::timeout(TIMEOUT, program.wait()).await;
             }
-            // What is left of it goes below.
+            // There is no program to kill. Its leftovers are removed below.
             Ok(Adopted::Exited(_)) | Err(_) => {}
         }
         if let Err(error) = self.runtime.remove(id).await {

@@ -57,14 +57,14 @@ impl Daemon {
         commit: Commit,
     ) -> BoxFuture<'a, Result<ImageId>> {
         Box::pin(async move {
-            // No other request may thaw it or delete its files meanwhile.
+            // The lock stops other requests from unpausing the container or deleting its files during the commit.
             let _lock = container.lock_existing().await?;
             let program = match container.program() {
                 Some(program) if commit.pause && !container.record().state.is_paused() => Some(program),
                 _ => None,
             };
             if let Some(program) = &program {
-                // One that ends meanwhile holds still by itself.
+                // Ignore the error if the program has exited, because it can then no longer change its files.
                 if let Err(error) = program.pause().await
                     && program.is_running()
                 {
@@ -76,7 +76,7 @@ impl Daemon {
             let own = container.clone();
             let done = tokio::task::spawn_blocking(move || daemon.commit_blocking(&own, commit)).await;
             if let Some(program) = &program {
-                // It may have ended under the pause, by a kill.
+                // The program may have been killed while it was paused.
                 if let Err(error) = program.unpause().await
                     && program.is_running()
                 {

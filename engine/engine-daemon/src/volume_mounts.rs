@@ -49,7 +49,7 @@ impl Daemon {
         if self.volumes.has_user(id) {
             let daemon = self.clone();
             let id = id.to_owned();
-            // It fails only when the engine ends, and the next one unmounts.
+            // The task fails only if the engine is exiting. The next engine process then unmounts the volumes.
             let _ = tokio::task::spawn_blocking(move || daemon.volumes.release(&id)).await;
         }
     }
@@ -122,7 +122,7 @@ impl Daemon {
                 };
                 volumes.iter().find_map(away)
             });
-            // The start reports any other error.
+            // Only transient errors are retried. Any other error is reported when the container starts.
             let Ok(Some(reason)) = attempt.await else { break };
             if is_due() && container.record().state.error != reason {
                 tracing::warn!(container = %container.id, "{reason}");

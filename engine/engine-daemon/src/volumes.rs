@@ -57,7 +57,7 @@ impl Daemon {
         let mut gone = Vec::new();
         let mut freed = 0;
         for volume in self.volumes.list() {
-            // Saves measuring it; the removal decides.
+            // This check only avoids measuring volumes that will be kept. `remove_unused` makes the final decision.
             if !wanted(&volume) || !self.users_of_volume(&volume.name).is_empty() {
                 continue;
             }

@@ -131,7 +131,7 @@ impl Daemon {
     /// Delivers a companion's answer to a port claim. A container makes the claim while it starts. If the container is
     /// no longer waiting, the answer is ignored.
     pub fn answer_claim(&self, answer: Answer) {
-        // Under the status's lock, since answers share a temporary file.
+        // Write the file while the status is locked, because concurrent answers would use the same temporary file.
         self.workstation.status.send_if_modified(|status| {
             let Some(claim) = status.claims.remove(&answer.claim) else { return false };
             if let Some(taken) = answer.taken {
@@ -141,7 +141,7 @@ impl Daemon {
                     tracing::warn!(%error, "could not store the workstation's ports");
                 }
             }
-            // The start may have given up in this moment.
+            // The starting container may have just stopped waiting for the answer.
             let _ = claim.answer.send(answer.conflict);
             true
         });
@@ -153,7 +153,7 @@ impl Daemon {
         Box::pin(async move {
             if !self.unchecked().is_empty() {
                 let mut was_attached = self.workstation.was_attached.subscribe();
-                // Without a companion, the review ends at once.
+                // If no companion attaches in time, the review below ends immediately.
                 let _ = timeout(COMPANION_TIMEOUT, was_attached.wait_for(|it| *it)).await;
                 self.review_all().await;
             }
@@ -217,7 +217,8 @@ impl Daemon {
             return None;
         }
         drop(lock);
-        // The new start chooses other numbers, or fails as it does with dockerd. Unlike a stop, it keeps the policy.
+        // The restart either chooses other ports or fails, as it would with dockerd. Unlike a stop, it leaves the
+        // restart policy in effect.
         let error = self.restart(&container, None, None).await.err()?;
         tracing::warn!(container = %container.id, %error, "stopped a container whose port is taken");
         Some((container.name(), error.message))

@@ -34,14 +34,14 @@ pub struct Claim {
 
 impl Drop for Claim {
     fn drop(&mut self) {
-        // Another process may have taken it away already.
+        // Another process may have removed the pid file already.
         let _ = std::fs::remove_file(&self.pidfile);
     }
 }
 
 /// Checks the formats, creates the directories, locks the data root and writes the pid file.
 pub fn take(config: &Config) -> anyhow::Result<Claim> {
-    // Both before the first write.
+    // Check both formats before writing anything.
     DATA_ROOT.check(&config.data_root)?;
     IMAGE_STORE.check(&config.data_root.join("image"))?;
     make_dir(&config.data_root, 0o710)?;

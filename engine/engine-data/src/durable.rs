@@ -98,11 +98,11 @@ pub fn sync_filesystem(dir: &Path, limit: Duration) {
         if let Err(error) = result {
             tracing::warn!(path = %path.display(), %error, "could not sync a file system");
         }
-        // The caller may have gone on.
+        // The caller may have stopped waiting.
         let _ = done.send(());
     };
     if std::thread::Builder::new().name("sync".into()).spawn(sync).is_ok() {
-        // Either way the caller goes on.
+        // Return whether or not the sync finishes in time.
         let _ = synced.recv_timeout(limit);
     }
 }

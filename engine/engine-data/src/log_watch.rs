@@ -74,11 +74,12 @@ struct Waiter {
 
 impl Watches {
     fn add(&self, watch: &LogWatch) -> rustix::io::Result<()> {
-        // Locked first, so that the event finds its waiter.
+        // Lock before adding the watch, so that an event cannot be dispatched before its waiter is registered.
         let mut waiters = self.waiters();
         waiters.retain(|waiter| waiter.sender.strong_count() > 0 && !waiter.sender.ptr_eq(&watch.sender));
         let changes = WatchFlags::MODIFY | WatchFlags::CREATE | WatchFlags::MOVED_TO;
-        // Without MASK_ADD, a watch that another follower has set is blank for a moment.
+        // Without `MASK_ADD`, the kernel would briefly clear the event mask of another follower's watch on this
+        // directory.
         let flags = changes | WatchFlags::ONESHOT | WatchFlags::MASK_ADD;
         let descriptor = inotify::add_watch(&self.inotify, &watch.directory, flags)?;
         waiters.push(Waiter { descriptor, sender: watch.sender.clone() });
@@ -89,7 +90,7 @@ impl Watches {
         let mut buffer = [MaybeUninit::uninit(); 4096];
         let mut events = inotify::Reader::new(&self.inotify, &mut buffer);
         loop {
-            // With a buffer of this size, only a signal makes it fail.
+            // With a buffer of this size, only a signal can make the read fail.
             let Ok(event) = events.next() else { continue };
             let overflowed = event.events().contains(ReadFlags::QUEUE_OVERFLOW);
             for waiter in

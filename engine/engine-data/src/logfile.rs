@@ -154,7 +154,7 @@ fn last_lines(file: &mut File, wanted: usize) -> io::Result<Result<u64, usize>> 
         file.read_exact(piece)?;
         for (i, byte) in piece.iter().enumerate().rev() {
             let position = start + i as u64;
-            // The newline that ends the file ends its last line; every other one begins a line after it.
+            // Every newline marks the start of another line, except a newline at the very end of the file.
             if *byte == b'\n' && position + 1 != end {
                 found += 1;
                 if found == wanted {

@@ -54,7 +54,7 @@ impl RecordFile {
         match durable::read(&dir.join(NAME)) {
             Err(error) => match durable::read(&dir.join(SYNCED)) {
                 Ok(Some(record)) => Ok(Some(record)),
-                // What is wrong with the file itself says more.
+                // The fallback copy is unusable too. Report the main file's error, which is more useful.
                 _ => Err(error),
             },
             read => read,
@@ -76,7 +76,7 @@ impl RecordFile {
         let mut state = self.state();
         let path = self.dir.join(NAME);
         if survive == Survive::Crash && state.synced == state.version && state.version > 0 {
-            // A second name for it; the first is about to mean the new version.
+            // Keep the synced version as a hard link, because an unsynced version is about to replace the main file.
             let aside = self.dir.join(SYNCED);
             match std::fs::remove_file(&aside) {
                 Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
@@ -107,7 +107,7 @@ impl RecordFile {
         runtime.spawn(async move {
             tokio::time::sleep(DELAY).await;
             let _turn = BACKGROUND.acquire().await;
-            // Its only failure is a panic, which was printed.
+            // The task can fail only by panicking, and a panic has already been printed.
             let _ = tokio::task::spawn_blocking(move || sync(&dir, &state)).await;
         });
     }
@@ -124,12 +124,13 @@ fn sync(dir: &Path, state: &Mutex<State>) {
     match synced {
         Ok(()) => {
             let mut state = state();
-            // A later version has replaced it without keeping it.
+            // If a newer version was written meanwhile, the file that was just synced is gone, so the sync does not
+            // count.
             if state.version == version {
                 state.synced = version;
             }
         }
-        // Removed meanwhile.
+        // The container was removed meanwhile.
         Err(error) if error.kind() == io::ErrorKind::NotFound => {}
         Err(error) => tracing::warn!(path = %dir.display(), %error, "could not sync a container's record"),
     }

@@ -67,7 +67,7 @@ impl VolumeMounts {
     pub(crate) fn acquire(&self, mount: Mount, target: &Path, user: &str) -> Result<(), VolumeMountError> {
         let filesystem = self.entry(mount, target);
         if filesystem.state().is_mounted {
-            // The user would hang in its first access.
+            // Fail now if the server is unreachable, or the volume's new user would hang on its first access.
             filesystem.mount.check_server()?;
         }
         let mut state = filesystem.state();
@@ -115,7 +115,7 @@ impl VolumeMounts {
     pub(crate) fn remove_mount_point(&self, target: &Path) -> io::Result<()> {
         match fs::remove_dir(target) {
             Err(error) if error.kind() == io::ErrorKind::ResourceBusy => return Err(error),
-            // A mount that is still under way now fails.
+            // With the mount point gone, any mount that is still in progress will fail.
             _ => self.by_target.lock().expect("no code panics holding it").remove(target),
         };
         Ok(())
@@ -178,7 +178,7 @@ impl Filesystem {
     }
 
     fn unmount(&self) -> Result<(), MountError> {
-        // Detached, it goes even if a program on the host still has a file open.
+        // A lazy unmount succeeds even if a program on the host still has a file open.
         match unmount(&self.target, UnmountFlags::DETACH) {
             Ok(()) | Err(Errno::INVAL | Errno::NOENT) => {}
             Err(error) => tracing::warn!(path = %self.target.display(), %error, "could not unmount a volume"),

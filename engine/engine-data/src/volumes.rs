@@ -104,7 +104,7 @@ impl Volumes {
                 Ok(Some(volume)) => {
                     all.entries.insert(volume.name.clone(), Entry { volume, ..Entry::default() });
                 }
-                // Its creation or removal was never answered.
+                // A directory without `volume.json` is left over from an interrupted creation or removal.
                 Ok(None) => remove_tree(&dir)?,
                 Err(error) => {
                     tracing::error!(path = %dir.display(), %error, "unreadable volume is left alone")
@@ -287,19 +287,19 @@ impl Volumes {
         }
         all.entries.remove(name);
         let dir = self.root.join(name);
-        // Without its description the rest is swept at the next start.
+        // Remove `volume.json` first. Once it is gone, the engine's next start deletes any remaining files.
         let removed = fs::remove_file(dir.join("volume.json")).and_then(|()| {
             // No volume can have this name, so containers need not wait for the table while the files are deleted.
             let aside = self.root.join(format!(".removed-{}", random::id()));
             if fs::rename(&dir, &aside).is_err() {
-                // A full disk may have no room for the name.
+                // The rename can fail on a full disk, so delete the directory in place.
                 return remove_tree(&dir);
             }
             drop(all);
             remove_tree(&aside)
         });
         match removed {
-            // Another process was faster.
+            // Another process has already removed the files.
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
             done => done.map_err(|source| VolumeError::Write { name: name.to_owned(), source }),
         }
@@ -322,7 +322,7 @@ fn check_options(volume: &Volume) -> Result<(), VolumeError> {
         let what = format!("create {}: missing required option: \"{key}\"", volume.name);
         return Err(VolumeError::Invalid(what));
     }
-    // A limit that is not kept is worse than none.
+    // Reject `size` rather than accept a limit that would not be enforced.
     if let Some(size) = options.get("size") {
         return Err(VolumeError::Invalid(match engine_api::size::parse(size) {
             Some(_) => format!("create {}: quota size requested but no quota support", volume.name),

@@ -56,7 +56,8 @@ impl Channel {
         request: &impl Message,
     ) -> Result<M, Status> {
         let (sender, mut receiver) = self.open(method, &[]).await?;
-        // A server that does not know the method answers before it reads; the receiver has its status.
+        // Sending may fail, because a server rejects an unknown method without reading the request. `receiver` then
+        // reports the server's status.
         let _ = sender.send(request).await;
         sender.close();
         let response = receiver.expect().await?;

@@ -35,7 +35,7 @@ where
         // Ctrl-C during a large bake cancels many calls at once.
         .max_pending_accept_reset_streams(MAX_CALLS as usize)
         .handshake::<_, Bytes>(transport);
-    // buildx opens connections only to see whether it can.
+    // A failed handshake is normal, because buildx opens some connections only to test that it can connect.
     let Ok(Ok(mut connection)) = tokio::time::timeout(PEER_TIMEOUT, handshake).await else { return };
     let mut lost = std::pin::pin!(peer_lost(connection.ping_pong()));
     let mut calls = JoinSet::new();

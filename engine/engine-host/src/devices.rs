@@ -94,7 +94,7 @@ fn collect(dir: &Path, shown: &str, depth: u32, nodes: &mut Vec<Device>) {
     let Ok(entries) = std::fs::read_dir(dir) else { return };
     for entry in entries.flatten() {
         let name = entry.file_name().to_string_lossy().into_owned();
-        // Terminals, shared memory and queues are the container's own.
+        // Skip terminals, shared memory and message queues, because the container has its own.
         if depth == DEPTH
             && matches!(name.as_str(), "pts" | "shm" | "mqueue" | "fd" | "console" | "ptmx" | "lxc")
         {

@@ -148,7 +148,7 @@ impl Exchange {
         }
         let close = !self.head.keeps_alive();
         self.finish_head(&mut head, close);
-        // Until the last chunk is out, the connection is good for nothing else.
+        // The connection cannot be reused until the last chunk has been sent.
         self.outcome = Outcome::Close;
         write(self.writer_mut(), &head).await?;
         Ok(StreamReply { chunked, close, ex: self })

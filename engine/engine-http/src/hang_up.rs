@@ -89,7 +89,8 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Probed<S> {
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         if self.last_write.is_some_and(|at| at.elapsed() >= PROBE_INTERVAL) {
-            // A socket without room still has a peer, so only an error counts.
+            // Probe with an empty write. `Pending` just means a full send buffer, so only an error shows that the peer
+            // is gone.
             let _ = self.as_mut().poll_write(cx, &[])?;
         }
         Pin::new(&mut self.socket).poll_flush(cx)

@@ -103,7 +103,8 @@ async fn reclaim(mut exchange: Exchange) -> io::Result<Option<(Source, BoxWrite)
     let (Some(back), Some(writer)) = (exchange.back.take(), exchange.writer.take()) else {
         return Ok(None);
     };
-    // A task that took the body has let go of it by the time it answered, or the connection ends here.
+    // A task that took the request body should have dropped it by the time it responded. If the body is not returned
+    // promptly, close the connection.
     match timeout(Duration::from_secs(1), back).await {
         Ok(Ok((source, true))) if !source.eof => Ok(Some((source, writer))),
         Ok(Ok((source, false))) if !source.eof => {
@@ -117,7 +118,7 @@ async fn reclaim(mut exchange: Exchange) -> io::Result<Option<(Source, BoxWrite)
 /// Shuts down the writing side and discards input for a moment, so that a client that is still sending can read its
 /// response.
 async fn linger(mut source: Source, mut writer: BoxWrite) {
-    // It may have left already.
+    // The client may have disconnected already.
     let _ = writer.shutdown().await;
     let rest = async {
         while matches!(source.fill().await, Ok(n) if n > 0) {

@@ -32,7 +32,8 @@ pub fn open_in(root: BorrowedFd<'_>, path: &Path, flags: OFlags) -> io::Result<O
             other => return Ok(other?),
         }
     }
-    // It does so each time for a link to `/..` in a mount that is attached nowhere, which the store's are.
+    // Retrying never helps for a symbolic link to `/..` in a detached mount, and the store's mounts are detached.
+    // Resolve the path manually.
     walk_in(root, inside, flags)
 }
 
@@ -145,7 +146,8 @@ fn make_directory(
     owner: Option<(u32, u32)>,
 ) -> io::Result<()> {
     rustix::fs::mkdirat(parent, name, Mode::from_raw_mode(mode))?;
-    // Not by name, which would follow a link that a running container has put there meanwhile.
+    // Set the mode through a descriptor. Using the name would follow a symbolic link if a running container had just
+    // put one there.
     let flags = OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
     rustix::fs::fchmod(rustix::fs::openat(parent, name, flags, Mode::empty())?, Mode::from_raw_mode(mode))?;
     if let Some((uid, gid)) = owner {
@@ -172,7 +174,7 @@ pub(crate) fn too_deep(path: &[u8]) -> io::Error {
 /// Names in an opened directory, sorted by bytes.
 pub fn entries(directory: BorrowedFd<'_>) -> io::Result<Vec<std::ffi::OsString>> {
     let mut names = Vec::new();
-    // Opened again to be read: `directory` may be open as a place only.
+    // Reopen the directory for reading, because `directory` may be an `O_PATH` descriptor.
     let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
     for entry in rustix::fs::Dir::new(rustix::fs::openat(directory, ".", flags, Mode::empty())?)? {
         let entry = entry?;

@@ -34,7 +34,7 @@ pub fn mount_detached(lowers: &[PathBuf], upper: Option<Upper<'_>>, scratch: &Pa
         return mount_aside(lowers, upper.as_ref(), scratch);
     }
     match mount_by_descriptor(lowers, upper.as_ref()).and_then(readable) {
-        // A kernel whose number says more than it can.
+        // The kernel lacks the feature despite its version number.
         Err(rustix::io::Errno::INVAL | rustix::io::Errno::NOSYS) => {
             mount_aside(lowers, upper.as_ref(), scratch)
         }
@@ -112,7 +112,7 @@ fn mount_aside(lowers: &[PathBuf], upper: Option<&Upper<'_>>, scratch: &Path) ->
     mount_by_options(lowers, upper, scratch)?;
     let opened = open_directory(scratch);
     unmount(scratch, UnmountFlags::DETACH)?;
-    // If it stays, it goes with the next start.
+    // If this fails, the directory is removed at the engine's next start.
     let _ = fs::remove_dir(scratch);
     opened
 }
@@ -138,7 +138,7 @@ fn mount_by_options(lowers: &[PathBuf], upper: Option<&Upper<'_>>, mount_point: 
             std::ffi::CString::new(options.clone() + more)?.as_c_str(),
         )?)
     };
-    // Without it (before Linux 5.10), unmounting syncs the whole file system of the upper directory.
+    // Without `volatile`, which needs Linux 5.10, unmounting syncs the whole file system of the upper directory.
     if upper.is_some() { with(",volatile").or_else(|_: io::Error| with("")) } else { with("") }
 }
 

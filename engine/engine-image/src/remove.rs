@@ -54,7 +54,7 @@ fn remove_with(
     if unlink(parent, name)? {
         return Ok(());
     }
-    // Only the innermost directory is open; the way back is `..`.
+    // Only the innermost directory is kept open. Its parent is reopened through `..`.
     let (mut directory, mut level) = enter(parent, name.to_owned())?;
     let mut above = Vec::new();
     loop {
@@ -127,14 +127,15 @@ mod tests {
             deepest = open(deepest.as_fd(), OsStr::new("d"))?;
         }
         rustix::fs::symlinkat(dir.path(), &deepest, "link")?;
-        // While it is open, each rmdir above it walks the kernel's cache down to it.
+        // While the deepest directory is open, each `rmdir` of an ancestor would walk the kernel's dentry cache all the
+        // way down.
         drop(deepest);
         fs::write(dir.path().join("beside"), "")?;
 
         assert_eq!(tree_size(root.as_fd())?, 5);
         let packed = pack(root.as_fd(), PackMode::Layer, &mut Writer::new(io::sink()));
         assert!(packed.is_err_and(|error| error.to_string().contains("more than 512 levels")));
-        // Too small for a frame at each level.
+        // This stack would overflow if the removal recursed for each level.
         let small_stack = std::thread::Builder::new().stack_size(64 << 10);
         let path = tree.clone();
         small_stack.spawn(|| remove_tree(path))?.join().expect("no panic")?;

@@ -29,7 +29,7 @@ pub fn is_encrypted(vni: u32) -> bool {
 pub fn is_public(address: IpAddr) -> bool {
     match address.to_canonical() {
         IpAddr::V4(v4) => {
-            // Carrier-grade NAT and VPNs, and benchmarks.
+            // 100.64.0.0/10 is used by carrier-grade NAT and VPNs, and 198.18.0.0/15 is reserved for benchmarks.
             let is_shared = matches!(v4.octets(), [100, 64..=127, ..] | [198, 18 | 19, ..]);
             !(v4.is_private() || v4.is_loopback() || v4.is_link_local() || v4.is_unspecified() || is_shared)
         }

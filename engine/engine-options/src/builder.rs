@@ -60,7 +60,7 @@ impl BuilderConfig {
                 }
             }
         }
-        // It is the older name.
+        // `defaultKeepStorage` is the older name of `defaultReservedSpace`.
         if self.reserved_space == 0 {
             self.reserved_space = keep_storage;
         }

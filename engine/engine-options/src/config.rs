@@ -278,7 +278,7 @@ impl Getter<'_> {
         let read = |name: &str| (self.variable)(name).filter(|v| !v.is_empty());
         let own = self.text(key).filter(|v| !v.is_empty());
         let names = [variable.to_owned(), variable.to_ascii_lowercase()];
-        // The default is the workstation's value. A variable that is set and empty turns it off.
+        // The default is the workstation's value. Setting the variable to an empty string disables that default.
         let is_set = names.iter().any(|name| (self.variable)(name).is_some());
         let default = || if is_set { None } else { read(&format!("ENGINED_DEFAULT_{variable}")) };
         own.or_else(|| names.iter().find_map(|name| read(name))).or_else(default).unwrap_or_default()
@@ -384,7 +384,7 @@ fn check_drivers(get: &Getter<'_>) -> Result<(), String> {
             ));
         }
     }
-    // Requests what is the case anyway.
+    // This option is accepted, because it requests what the engine does anyway.
     let idle = |option: &String| option.starts_with("overlay2.override_kernel_check=");
     match get.list("storage-opts").iter().find(|option| !idle(option)) {
         Some(option) => Err(format!(

@@ -80,7 +80,8 @@ fn check_type(key: &str, value: &Value, kind: Kind) -> Result<(), String> {
 /// # Errors
 /// Fails if a setting is given both as a flag and in the file.
 pub fn merge(mut flags: Settings, mut file: Settings) -> Result<Settings, String> {
-    // The usual drop-in names the socket that a machine's own file has already: that is no contradiction.
+    // The usual unit drop-in passes a socket that the machine's configuration file already lists. Do not treat that as
+    // a conflict.
     if let (Some(Value::Array(given)), Some(Value::Array(known))) = (flags.get("hosts"), file.get("hosts"))
         && given.iter().all(|host| known.contains(host))
     {
@@ -133,7 +134,7 @@ pub(crate) fn check_support(settings: &Settings) -> Result<Vec<String>, String> 
             Support::Idle(_) if is_nothing(value) => {}
             Support::Idle(why) => notes.push(format!("--{} has no effect: {why}", option.flag)),
             Support::Only(good, _) if go_text(value) == good => {}
-            // Nothing requested.
+            // An unsupported option is accepted if its value requests nothing.
             Support::Only(..) | Support::Refused(_) if is_nothing(value) => {}
             Support::Only(_, why) | Support::Refused(why) => {
                 return Err(format!("--{} is not supported: {why}", option.flag));

@@ -100,7 +100,7 @@ pub const OPTIONS: &[Opt] = &[
     ),
     opt("cgroup-parent", "cgroup-parent", Text, "Parent cgroup of all containers"),
     opt("config-file", "", Text, "Configuration file [default: /etc/docker/daemon.json]"),
-    // Docker's own unit gives it.
+    // Docker's own systemd unit passes this flag.
     is(
         opt("containerd", "containerd", Text, "containerd's address"),
         Idle("containers run without containerd"),

@@ -162,7 +162,7 @@ fn pool(base: &str, size: &str) -> Result<AddressPool, String> {
         return Err(format!("invalid base prefix {base:?}: it is not a network, as 10.10.0.0/16 is"));
     };
     let bits: u8 = size.parse().map_err(|_| format!("invalid size value {size:?}: it is not a number"))?;
-    // Smaller ones have no room for a bridge and a container.
+    // A smaller subnet would not have addresses for both a bridge and a container.
     let max_prefix = if base.contains(':') { 126 } else { 30 };
     if bits < prefix || bits > max_prefix {
         return Err(format!(

@@ -24,6 +24,6 @@ pub(crate) async fn load_for(process: &Process) {
 async fn load() {
     let mut modprobe = Command::new("/sbin/modprobe");
     modprobe.args(["-aq", "ip_tables", "ip6_tables"]).stdin(Stdio::null());
-    // A host without them still runs the container.
+    // The container still runs if these modules cannot be loaded.
     let _ = tokio::time::timeout(TIMEOUT, tokio::task::spawn_blocking(move || modprobe.status())).await;
 }

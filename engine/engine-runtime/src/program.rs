@@ -49,7 +49,7 @@ impl SealedProgram {
     pub(crate) fn path(&self) -> io::Result<PathBuf> {
         let memory = match self.memory.get() {
             Some(memory) => memory,
-            // Two may do this at once; one copy is kept.
+            // Two threads may race to create the copy, but only one copy is kept.
             None => {
                 let mut bytes = vec![0; self.file.metadata()?.len() as usize];
                 self.file.read_exact_at(&mut bytes, 0)?;

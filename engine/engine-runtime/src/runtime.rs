@@ -137,7 +137,7 @@ impl Runtime {
         }
         match self.spawn(spec, secret_env, pod, &state).await {
             Err(error) => {
-                // If it stays, `remove` reports it.
+                // If the directory cannot be deleted, `remove` reports the error later.
                 let _ = std::fs::remove_dir_all(&state);
                 Err(error)
             }

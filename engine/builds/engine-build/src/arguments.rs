@@ -103,7 +103,7 @@ impl Arguments {
     }
 
     fn value(&self, name: &str, declared: &Values) -> Option<String> {
-        // One given without a value, which the client's environment does not have either, is as if it was not given.
+        // A `--build-arg` that has no value, not even in the client's environment, is treated as not given.
         [&self.given, declared, &self.meta, &self.predefined]
             .into_iter()
             .find_map(|values| values.get(name).cloned().flatten())

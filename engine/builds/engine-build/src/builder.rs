@@ -209,7 +209,7 @@ impl Builder {
         match self.pull_image(name, platform) {
             Err(BuildError::Cancelled) => Err(BuildError::Cancelled),
             Err(error) => {
-                // Images that were only made here have no other platform.
+                // Fall back to the local image. An image that was built locally has no other platform to pull.
                 self.print(&format!(
                     "[Warning] {name} is for {own}, and there is none for {platform}: {error}\n"
                 ));
@@ -280,11 +280,12 @@ impl Builder {
         let host = self.host.clone();
         let code = self.wait(async move { host.run(step, output).await })?.map_err(BuildError::failed)?;
         if code != 0 {
-            // If an earlier stage fails too, nobody learns of this container.
+            // If an earlier stage fails too, this stage's output is never sent. The user would not know of the
+            // container, so it is not kept.
             if self.options.force_remove || self.wait_for_turn().is_err() {
                 self.host.container_event("destroy", id, config);
             } else {
-                // The layer goes over to the host.
+                // The host takes ownership of the layer.
                 let _ = layer.take();
                 self.keep(id, config, Some(code))?;
             }
@@ -385,7 +386,7 @@ pub(crate) fn first_arguments(document: &Document, options: &BuildOptions) -> (A
     arguments.predefine(crate::plan::platform_arguments(&Platform::here(), &target, last));
     let mut later = arguments.clone();
     for argument in &document.global_args {
-        // It is reported when its step comes.
+        // An error is ignored here, and is reported when the `ARG` runs as a step.
         let _ = meta_argument(&mut later, argument, document.escape);
     }
     (arguments, later.meta_environment())

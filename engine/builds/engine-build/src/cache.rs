@@ -39,7 +39,8 @@ pub(crate) fn probe_in(
     };
     let source = sources.iter().find(fits)?;
     if source.config.history.len() == steps + 1 {
-        // Its last step gives the image itself, which now has a parent again.
+        // This is the source image's last step, so the result is the source image itself. Restore its link to its
+        // parent.
         if let Some(parent) = &parent
             && let Err(error) = store.set_parent(&source.id, &parent.id)
         {

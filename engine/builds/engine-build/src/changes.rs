@@ -19,7 +19,7 @@ pub fn apply_changes(config: &mut RunConfig, changes: &[String]) -> Result<(), B
     let split = lines::split(&text)?;
     for line in split.lines {
         check_word(&line.text)?;
-        // There is no Dockerfile whose line could be reported.
+        // Remove this prefix from errors, because the changes do not come from a Dockerfile.
         let prefix = format!("dockerfile parse error line {}: ", line.number);
         let instruction = parse_instruction(&line.text, line.number, split.escape)
             .map_err(|error| BuildError::bad_request(error.to_string().replacen(&prefix, "", 1)))?;

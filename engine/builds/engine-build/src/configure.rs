@@ -156,7 +156,8 @@ fn stop_signal(config: &mut RunConfig, signal: String, rules: Rules) -> Result<S
 
 fn healthcheck(config: &mut RunConfig, mut check: Healthcheck, rules: Rules) -> String {
     let mut times = vec![check.interval, check.timeout, check.start_period];
-    // Docker 20.10 had no such field; classic steps without it stay in the cache.
+    // Docker 20.10 had no start interval. The classic builder omits an unset interval, so that such steps still hit the
+    // cache.
     if rules != Rules::Classic || check.start_interval != 0 {
         times.push(check.start_interval);
     }

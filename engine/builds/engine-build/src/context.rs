@@ -120,7 +120,7 @@ impl Context {
             }
         }
         for directory in excluded.iter().rev() {
-            // One with an exception in it stays.
+            // The removal fails, as intended, if the directory still holds a file that a `!` pattern includes again.
             let _ = std::fs::remove_dir(directory);
         }
         Ok(())

@@ -96,7 +96,7 @@ impl Builder {
         all_environment.extend(arguments);
         let stage = &self.stage.config;
         let command = if command.is_empty() {
-            // As a container without a command: the image's own runs.
+            // An empty command runs the image's entry point and command, as it does for any container.
             [&stage.entrypoint, &stage.cmd].into_iter().flatten().flatten().cloned().collect()
         } else {
             command
@@ -325,12 +325,12 @@ impl Builder {
             Some(sources) => cache::probe_in(&self.store, sources, parent, step),
         };
         let image = match found {
-            // The lookup adds it to the build's lease, unless a prune came first.
+            // The lookup adds the image to the build's lease. It finds nothing if the image has just been pruned.
             Some(Hit::Image(id)) => self.store.image(&id).map(|image| image.id),
             Some(Hit::Step { next, layer }) => self.restore(step, next, layer),
             None => None,
         };
-        // Steps from scratch are alike on all platforms.
+        // A step without a parent image looks the same on every platform, so check the platform of the cached image.
         let is_for_this_platform = |id: &ImageId| {
             let wanted = self.stage.scratch().platform();
             self.store.image(id).is_some_and(|image| image.platform() == wanted)

@@ -50,7 +50,7 @@ struct Directory {
 impl Drop for Directory {
     fn drop(&mut self) {
         if let Some(directory) = &self.path {
-            // It may never have been made.
+            // The directory may never have been created.
             let _ = std::fs::remove_dir_all(directory);
         }
     }

@@ -102,7 +102,7 @@ fn expression(pattern: &str) -> Option<String> {
         match c {
             '*' if chars.next_if_eq(&'*').is_some() => {
                 chars.next_if_eq(&'/');
-                // At the end it stands for something, elsewhere for any number of directories.
+                // A trailing `**` matches any non-empty path. Elsewhere, `**` matches any number of directories.
                 expression.push_str(if chars.peek().is_none() { ".+" } else { "(.*/)?" });
             }
             '*' => expression.push_str("[^/]*"),

@@ -68,7 +68,7 @@ pub async fn build(
     sink: Arc<dyn Sink>,
 ) -> Result<ImageId, BuildError> {
     let runtime = tokio::runtime::Handle::current();
-    // Dropped with this future, which notifies the blocking side.
+    // Dropping this future drops `alive`, which signals the blocking thread to cancel the build.
     let (alive, cancelled) = watch::channel(false);
     let work = tokio::task::spawn_blocking(move || {
         build_blocking(store, host, options, context, sink, runtime, cancelled)

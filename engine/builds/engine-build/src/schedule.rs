@@ -117,7 +117,7 @@ impl Transcript {
         }
         let Some(held) = self.held.get_mut(&stage) else { return self.send(line) };
         match &mut line {
-            // Nobody watches a bar that is replayed.
+            // Drop progress bars, which are useless when the buffered output is replayed later.
             Line::Event(Event::Progress { .. }) => return,
             Line::Event(Event::Stream(_)) if held.bytes > MAX_HELD => return,
             Line::Event(Event::Stream(text)) => {

@@ -46,7 +46,7 @@ impl Builder {
                     .map_err(BuildError::failed)?,
             );
         }
-        // The parent is part of the classic cache's own key.
+        // Use a constant as the parent key, because the classic cache already matches on the parent image.
         let key = op.key(&digest_of(&"classic"), &digests);
         let step = self.comment_step(&[&format!(
             "#(nop) {} # {key}",
@@ -116,7 +116,7 @@ pub(crate) async fn git_context(
     let address = git_fetch::Address::parse(url).map_err(BuildError::bad_request)?;
     let solver = host.solver().ok_or_else(|| BuildError::failed("this host fetches no git repositories"))?;
     let runner = Runner::new(solver.clone(), Arc::new(NoSession), Arc::default());
-    // Before the first event, an error still becomes the status of the response.
+    // Send no progress events, because an error can set the HTTP status only until the first event is sent.
     let silent: Arc<dyn Sink> = Arc::new(|_: Event| {});
     let files = tokio::select! {
         files = runner.check_out(&address, &silent) => files.map_err(BuildError::failed)?,

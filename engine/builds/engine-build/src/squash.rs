@@ -134,7 +134,7 @@ mod tests {
             fs::write(at(file), text).unwrap();
         }
         fs::set_permissions(at("2/kept"), fs::Permissions::from_mode(0o1777)).unwrap();
-        // Only root may say that a directory hides what is below it.
+        // Only root may mark a directory as opaque.
         let marked = rustix::fs::lsetxattr(at("2/d"), OPAQUE, b"y", rustix::fs::XattrFlags::empty()).is_ok();
         merge(&at("1"), &at("all")).unwrap();
         merge(&at("2"), &at("all")).unwrap();

@@ -27,7 +27,8 @@ pub(crate) fn needed(document: &Document, environment: &[String]) -> BTreeSet<us
         let base = expander.word(&stage.from).unwrap_or_default();
         let sources = stage.statements.iter().flat_map(Statement::sources);
         needed.extend(sources.filter_map(|name| earlier(document, &name, index)));
-        // A name that is used twice is an error once both have begun.
+        // Also include an earlier stage of the same name, because a duplicate name is reported only once both stages
+        // have started.
         needed.extend([&base, &stage.name].into_iter().filter_map(|name| document.named(name, index)));
     }
     needed
@@ -49,7 +50,8 @@ impl Builder {
     /// a deadlock, because stages start in order and wait only for earlier stages.
     pub(crate) fn build_stages(&mut self) -> Result<(), BuildError> {
         let needed = &self.schedule.needed;
-        // The containers of a cancelled stage would stay, although its output never names them.
+        // If containers are kept, build one stage at a time. Otherwise a cancelled stage would leave containers that
+        // the output never mentions.
         let keeps_containers = !self.options.remove && !self.options.force_remove;
         let threads = if keeps_containers { 1 } else { needed.len().min(MAX_AT_ONCE) };
         let queue = Mutex::new(needed.iter().copied());
@@ -66,7 +68,7 @@ impl Builder {
             }
         };
         std::thread::scope(|scope| {
-            // If there is no thread to be had, this one does its work.
+            // If a thread cannot be spawned, the current thread still works through the queue.
             (1..threads).for_each(|_| _ = std::thread::Builder::new().spawn_scoped(scope, work));
             work();
         });
@@ -81,7 +83,8 @@ impl Builder {
     }
 
     fn build_needed_stage(&mut self) -> Result<(), BuildError> {
-        // What an earlier stage pulls or builds alike is then here, or in the cache.
+        // If an earlier stage begins with the same steps, wait until it has run them. This stage can then reuse the
+        // pulled image and the cached steps.
         let stages = &self.document.stages;
         for &other in self.schedule.needed.range(..self.lane) {
             let common = common_steps(&stages[other], &stages[self.lane]);
@@ -98,7 +101,7 @@ impl Builder {
             self.wait_until(|progress| progress.has_done(index, usize::MAX))?;
             return Ok(self.schedule.image(index));
         }
-        // So that no two threads build it.
+        // Wait for all earlier stages, so that two threads cannot both build the requested stage.
         self.wait_for_turn()?;
         if self.schedule.image(index).is_none() {
             if self.nested == MAX_NESTED {

@@ -44,7 +44,7 @@ pub(crate) fn chown(spec: &str, root: BorrowedFd<'_>) -> Result<Option<(u32, u32
         (_, Ok(gid)) => gid,
         (name, Err(_)) => passwd_file::gid(&table("etc/group", name)?, name).unwrap_or(own_group),
     };
-    // The kernel takes it for "no change".
+    // `chown` interprets an ID of `u32::MAX` as "no change".
     if uid == u32::MAX || gid == u32::MAX {
         return Err(format!("invalid owner {spec}"));
     }

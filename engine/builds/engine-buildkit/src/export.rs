@@ -219,7 +219,7 @@ async fn send_archive(
     receiver: &mut Receiver,
 ) -> Result<u64, Status> {
     let (mut pipe, mut pieces) = engine_image::pipe::pipe_out();
-    // Ends with the archive, or when `pieces` is dropped.
+    // The task ends when the archive is complete or `pieces` is dropped.
     let packing = tokio::task::spawn_blocking(move || {
         let mut writer = archive::Writer::new(&mut pipe);
         for (name, root) in roots {
@@ -234,7 +234,7 @@ async fn send_archive(
     while let Some(Ok(data)) = pieces.recv().await {
         bytes += data.len() as u64;
         if let Err(error) = sender.send(&Data { data }).await {
-            // The client says why it stopped reading.
+            // Prefer the client's error, which explains why it stopped reading.
             return receiver.end().await.and(Err(error));
         }
     }

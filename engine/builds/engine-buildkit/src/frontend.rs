@@ -55,7 +55,7 @@ impl Invocation {
             request.dockerfile_directory = Some(directory.to_owned());
         }
         for (name, address) in self.with_prefix("context:") {
-            // A name may be followed by the platform that it is meant for, which matters only among several.
+            // A context name may have the suffix `::PLATFORM`, which matters only in a build for several platforms.
             let qualified = if request.platforms.len() < 2 { name.split_once("::") } else { None };
             let name = qualified.map_or(name, |(name, _)| name);
             request.named_contexts.insert(name.to_owned(), self.source(address)?);

@@ -37,7 +37,8 @@ const FRONTEND_CAPABILITIES: [&str; 11] = [
 const LLB_CAPABILITIES: [&str; 19] = [
     "exporter.multiple",
     "gc.freespacefilter",
-    // With these buildx sends its LLB for a URL, and gets an answer or a refusal that says what to do.
+    // The following capabilities make buildx send its LLB for a URL. The engine can then answer, or return an error
+    // that says what to do.
     "constraints",
     "platform",
     "meta.description",
@@ -120,7 +121,7 @@ fn definition(id: &str) -> Definition {
     let first = Operation { inputs: Vec::new(), source }.encode_to_vec();
     let digest = Digest::of(&first).to_string();
     let last = Operation { inputs: vec![Input { digest: digest.clone() }], source: None }.encode_to_vec();
-    // Clients take a definition without metadata for none.
+    // Clients treat a definition without metadata as absent.
     Definition { operations: vec![first, last], metadata: [(digest, Vec::new())].into() }
 }
 

@@ -110,7 +110,7 @@ impl BuildKit {
         let remote = std::mem::take(&mut options.remote);
         let brings_context = remote.is_empty() && body.is_some();
         if remote == "client-session" {
-            // The client serves the Dockerfile's directory.
+            // The client serves the Dockerfile's directory, so only the file name is needed.
             options.dockerfile = options.dockerfile.rsplit('/').next().unwrap_or_default().to_owned();
         } else {
             request.dockerfile_directory = None;

@@ -184,7 +184,7 @@ impl Drop for Ending {
         self.reporter.end();
         let Ok(runtime) = tokio::runtime::Handle::try_current() else { return };
         if self.feed.lock().is_ok_and(|feed| feed.is_some()) {
-            // A short job can be over before its `Control/Status` arrives.
+            // Stay registered for a while, because a short job can finish before its `Control/Status` call arrives.
             let registration = self.registration.take();
             runtime.spawn(async move {
                 tokio::time::sleep(rendezvous::WAIT).await;

@@ -48,7 +48,7 @@ impl<T> Rendezvous<T> {
     pub(crate) async fn wait(&self, id: &str) -> Result<Arc<T>, Status> {
         let mut values = self.values.subscribe();
         let arrival = async { drop(values.wait_for(|values| values.contains_key(id)).await) };
-        // After the time is up, `get` has the error.
+        // After a timeout, `get` returns the error.
         let _ = tokio::time::timeout(WAIT, arrival).await;
         self.get(id)
     }
@@ -60,7 +60,7 @@ impl<T> Rendezvous<T> {
 
 impl<T> Drop for Registration<T> {
     fn drop(&mut self) {
-        // Dropped after the lock is released.
+        // Move the value out of the closure, so that it is dropped after the lock is released.
         let mut removed = None;
         self.values.send_if_modified(|values| {
             removed = values.remove(&self.id);

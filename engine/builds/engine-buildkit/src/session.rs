@@ -88,7 +88,7 @@ impl SessionClient {
         sender.close();
         let (pipe, archive) = engine_image::pipe::pipe();
         let unpacking = tokio::task::spawn_blocking(move || Directory::unpack(&store, archive));
-        // The reader stops early at an error, which it reports.
+        // If unpacking fails, `send` returns false, and the unpacking task returns the error below.
         while let Some(piece) = receiver.next::<Data>().await?
             && pipe.send(piece.data).await
         {}

@@ -69,7 +69,7 @@ impl<'a> Objects<'a> {
         };
         let (kind, data) =
             found.ok_or_else(|| io::Error::other(format!("repository does not contain {id}")))?;
-        // The IDs in a smart server's pack were computed here.
+        // Only a dumb server's objects need verifying. The object IDs in a smart server's pack were computed locally.
         if self.dumb.is_some() && gix_object::compute_hash(id.kind(), kind, &data).map_err(with_causes)? != id
         {
             return Err(io::Error::other(format!("the object {id} is corrupt on the server")));

@@ -31,7 +31,7 @@ impl Reference {
         if ![self.id, commit].iter().any(|id| id.to_string().starts_with(checksum)) {
             return Err(io::Error::other(format!("expected checksum to match {checksum}, got {commit}")));
         }
-        // It becomes a path in `.git`.
+        // Validate the name, because it becomes a path in `.git`.
         let name = self.target.unwrap_or(self.name);
         let is_valid =
             name.starts_with("refs/") && gix_validate::reference::name(name.as_str().into()).is_ok();

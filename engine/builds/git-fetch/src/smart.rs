@@ -80,7 +80,7 @@ impl<'a> Smart<'a> {
 
     fn request_of_version_0(&self, listed: &[Reference], id: ObjectId) -> io::Result<String> {
         let is_offered = self.can("allow-reachable-sha1-in-want") || listed.iter().any(|it| it.id == id);
-        // Otherwise the commit is somewhere in the history of a ref.
+        // If the commit cannot be requested directly, request all refs in order to find it in their history.
         let wanted: BTreeSet<ObjectId> =
             if is_offered { [id].into() } else { listed.iter().map(|it| it.id).collect() };
         let band = ["side-band-64k", "side-band"].into_iter().find(|name| self.can(name));

@@ -44,7 +44,7 @@ impl<'de> Deserializer<'de> for KindProbe<'_> {
         deserialize_bool "bool"
         deserialize_i8 "int8"
         deserialize_i16 "int16"
-        // Go's plain int is read into 32 bits.
+        // Fields of Go's type `int` are represented as `i32`.
         deserialize_i32 "int"
         deserialize_i64 "int64"
         deserialize_u8 "uint8"

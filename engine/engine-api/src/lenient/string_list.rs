@@ -28,7 +28,7 @@ impl<'de> Visitor<'de> for Words {
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<Self::Value, A::Error> {
         let mut list = Vec::new();
-        // Docker reports anything but a list as an invalid string.
+        // If the value is not a list of strings, Docker reports it as an invalid string.
         let wrong = |_| Error::invalid_type(Unexpected::Seq, &Words);
         while let Some(item) = items.next_element().map_err(wrong)? {
             list.push(item);

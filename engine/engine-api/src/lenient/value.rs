@@ -116,7 +116,7 @@ impl<'a> Read<'a> {
         let found = match self.value {
             Value::Null => "null".into(),
             Value::Bool(_) => "bool".into(),
-            // Go reports the number only where another one would do.
+            // Go's message includes the value only if the wanted type would accept some other number.
             Value::Number(n) if wanted.contains("int") && !wanted.starts_with(['[', 'm']) => {
                 format!("number {n}")
             }
@@ -138,7 +138,7 @@ impl<'a> Read<'a> {
             },
             _ => return Err(self.mismatch(name.into())),
         };
-        // What fits no visitor is too large for it.
+        // The visitor rejects a number that is out of range for its type.
         read.map_err(|_: Mismatch| self.mismatch(name.into()))
     }
 }
@@ -261,7 +261,7 @@ impl<'de> Deserializer<'de> for Read<'_> {
             Value::Array(items) => items.iter(),
             _ => {
                 let mut wanted = String::new();
-                // It refuses by design; what counts is what it wrote down.
+                // The probe always fails. It is called only to write the Go type's name to `wanted`.
                 let _ = KindProbe { type_name: &mut wanted }.deserialize_seq(visitor);
                 return Err(self.mismatch(wanted));
             }
@@ -273,7 +273,7 @@ impl<'de> Deserializer<'de> for Read<'_> {
 
     fn deserialize_tuple<V: Visitor<'de>>(self, length: usize, visitor: V) -> Result<V::Value, Mismatch> {
         match self.value {
-            // Go fills up with zeros what is missing, and leaves out what is too much.
+            // Go pads a short array with zero values, and drops the extra elements of a long array.
             Value::Array(items) => {
                 let filled = items.iter().chain(std::iter::repeat(NULL)).take(length);
                 let items: Vec<&Value> = filled.collect();
@@ -302,7 +302,7 @@ impl<'de> Deserializer<'de> for Read<'_> {
             Value::Object(map) => visitor.visit_map(Entries::all(map, self.field_path)),
             _ => {
                 let mut wanted = String::new();
-                // It refuses by design; what counts is what it wrote down.
+                // The probe always fails. It is called only to write the Go type's name to `wanted`.
                 let _ = KindProbe { type_name: &mut wanted }.deserialize_map(visitor);
                 Err(self.mismatch(wanted))
             }

@@ -41,7 +41,7 @@ pub(super) fn measure(pair: &Pair, plan: &Plan, report: &mut Report) -> Result<(
         let body = Body::Stream(&mut file, bytes);
         timed(|| client.progress("POST", "/images/load?quiet=1", body)).map(|(took, ())| took)
     })?;
-    // One pushes for all, so that all pull the same.
+    // Only the first engine pushes the image, so that all engines pull identical data.
     let first = pair.all().next().context("no engine")?;
     push(first, &name)?;
     let pull = measure(&|engine| {
@@ -66,7 +66,7 @@ fn push(engine: &Engine, name: &str) -> Result<()> {
 
 /// Removes the image if it exists, and waits for disk activity to finish.
 fn forget(engine: &Engine, name: &str) {
-    // It is not there in the first round.
+    // The image does not exist in the first round.
     let _ = engine.client().call("DELETE", &format!("/images/{name}:latest?force=1"), Body::Nothing);
     // Ours deletes the files in the background.
     std::thread::sleep(std::time::Duration::from_millis(500));

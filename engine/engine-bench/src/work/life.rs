@@ -49,7 +49,7 @@ pub(super) fn measure(pair: &Pair, plan: &Plan, report: &mut Report) -> Result<(
 
 pub(super) fn run_true(engine: &Engine) -> Result<[f64; 5]> {
     let mut client = engine.client();
-    // The connection is not part of the work.
+    // Open the connection first, so that connecting is not timed.
     client.call("GET", "/version", Body::Nothing)?;
     let (create, id) = timed(|| engine.create(&mut client, &["/bin/true"], json!({})))?;
     let (start, _) = timed(|| client.call("POST", &format!("/containers/{id}/start"), Body::Nothing))?;

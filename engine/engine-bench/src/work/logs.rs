@@ -53,7 +53,7 @@ fn round(engine: &Engine, times: usize) -> Result<[f64; 2]> {
     let mut found = 0;
     let path = format!("/containers/{id}/logs?stdout=1");
     let (read, ()) = timed(|| client.read("GET", &path, Body::Nothing, &mut |piece| found += piece.len()))?;
-    // Each line has a head of eight bytes.
+    // Each line has an eight-byte frame header.
     let expected = written + written / LINE_BYTES * 8;
     if found != expected {
         bail!("the log has {found} bytes instead of {expected}");

@@ -41,7 +41,8 @@ fn round(engine: &Engine, seconds: usize) -> Result<[f64; 3]> {
     let gateway = shown["NetworkSettings"]["Gateway"].as_str().context("no gateway")?.to_owned();
     let time = Duration::from_secs(seconds as u64) / 2;
     let by = |address: &str| flow(engine, pid, address, time);
-    // There and back: neither is always the first of a new container, nor the nearer to what was before.
+    // Measure in both orders, so that neither route always runs first in a new container or closer to the previous
+    // work.
     let there = [by("127.0.0.1")?, by(&gateway)?];
     let back = [by(&gateway)?, by("127.0.0.1")?];
     engine.remove(&mut client, &id)?;
@@ -77,7 +78,7 @@ fn flow(engine: &Engine, container: u32, address: &str, time: Duration) -> Resul
             Ok(())
         });
         if let Err(error) = sent {
-            // The server would wait for ever.
+            // Connect to the server directly, or it would wait for a client for ever.
             let _ = in_network_of(container, || Ok(TcpStream::connect(("127.0.0.1", PORT))?));
             let _ = server.join();
             return Err(error);

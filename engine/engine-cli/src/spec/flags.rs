@@ -129,7 +129,7 @@ pub(crate) fn flags(is_update: bool) -> Vec<Arg> {
 /// Builds the spec of a new service. `env` holds the variables from `--env-file` and `--env`.
 pub(crate) fn create(options: &Options<'_>, env: &[String], lookup: Lookup<'_>) -> Result<Value, CliError> {
     let args = options.args();
-    // What follows the image is not parsed, so an unknown flag arrives here.
+    // The positional arguments accept leading hyphens, so an unknown flag ends up in the image's position.
     if args[0].starts_with('-') {
         return Err(CliError::Flag(format!(
             "unknown flag: {}",
@@ -274,7 +274,7 @@ fn change(
         }
         for given in &added {
             for item in form.parse(&add, given, options, lookup)? {
-                // In a new service, two mounts at one target are for the swarm to refuse.
+                // For a new service, keep mounts with duplicate targets, so that the swarm rejects them.
                 list.retain(|old| !((is_update || form != List::Mounts) && form.replaces(&item, old)));
                 list.push(item);
             }

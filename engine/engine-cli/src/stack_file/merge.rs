@@ -21,7 +21,7 @@ pub(super) fn merge(name: &str, old: &mut Value, new: &Value, warnings: &mut Vec
     let is_empty = new.is_null() || [json!(""), json!(0), json!(0.0), json!(false), json!([])].contains(new);
     match (old, new) {
         (old, _) if old.is_null() || is_other_driver => *old = new.clone(),
-        // Also if the later file has none.
+        // Duplicates are removed even if the later file has no entries for this list.
         (Value::Array(old), _) if !identity.is_empty() => {
             let key =
                 |item: &Value| (item[identity].as_u64().unwrap_or(0), crate::display::text(&item[identity]));
@@ -45,7 +45,8 @@ pub(super) fn merge(name: &str, old: &mut Value, new: &Value, warnings: &mut Vec
                 old.entry(key).or_insert(Value::Null);
             }
             for (key, field) in old {
-                // The names of variables and networks are not fields.
+                // The keys of `env` and `networks` are chosen by the user, so they must not trigger the rules for field
+                // names.
                 let inner = if matches!(name, "env" | "networks") { "" } else { key.as_str() };
                 merge(inner, field, &new[key], warnings);
             }

@@ -40,7 +40,7 @@ pub(super) fn wait(
             say!("{line}");
         }
     };
-    // With the tasks that were up at the last look, and since when.
+    // Each entry holds a service ID, the tasks that were up at the last poll, and the time when that set last changed.
     let mut pending: Vec<_> = ids.iter().map(|id| (id.as_str(), None, Instant::now())).collect();
     while !pending.is_empty() {
         std::thread::sleep(POLL_INTERVAL);
@@ -101,7 +101,8 @@ fn converged(service: &Value, tasks: &[Value], goal: Goal) -> Result<Option<BTre
     let up: BTreeSet<String> = tasks.iter().filter(is_up).map(|task| text(&task["ID"])).collect();
     let desired = if mode["Global"].is_object() {
         if count("DesiredTasks") == 0 && tasks.iter().all(|task| is_done(&task)) {
-            // The leader may have yet to create its tasks, so this state is monitored like a task.
+            // The leader may not have created the tasks yet. Return a placeholder task, so that the caller waits for
+            // the monitoring period.
             return Ok(Some([String::new()].into()));
         }
         count("DesiredTasks").max(1)

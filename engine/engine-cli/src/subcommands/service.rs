@@ -155,7 +155,7 @@ fn pin(spec: &mut Value, image: &str, found: &Value) {
         *at(spec, "C.Image") = format!("{image}@{digest}").into();
     }
     let platform = |platform: &Value| {
-        // Nodes report ARM with its version, so they would never match.
+        // Omit the architecture `arm`. Nodes report ARM with its version, so no node would match.
         let architecture = platform["architecture"].as_str().filter(|name| *name != "arm");
         json!({ "Architecture": architecture, "OS": platform["os"] })
     };

@@ -116,7 +116,7 @@ fn deploy(client: &Client, options: &Options<'_>) -> Result<u8, CliError> {
     if !matches!(resolve.as_str(), "always" | "changed" | "never") {
         return Err(options.wrong("resolve-image", &resolve, "use always, changed or never"));
     }
-    // All that the files can get wrong is found before anything is changed.
+    // Find all errors in the Compose files before changing anything.
     let stack = load(&name, &options.many("compose-file"), &ThisHost { requires_variables: false })?;
     stack.warnings.iter().for_each(|warning| eprintln!("{warning}"));
     let files = files(&stack)?;

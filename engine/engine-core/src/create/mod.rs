@@ -69,7 +69,7 @@ impl CreateRequest {
         settings::merge_image(config, image);
         checks::check_config(config)?;
         if config.working_dir.split('/').any(|part| part == "..") {
-            // What it passes through need not exist.
+            // Resolve `..` lexically, because the directories that the path passes through may not exist.
             config.working_dir = mounts::clean(&config.working_dir);
         }
         config.volumes = config.volumes.take().filter(|volumes| !volumes.is_empty());

@@ -17,7 +17,7 @@ pub fn adapt_to_version(
     let before = |minor| version < ApiVersion::v1(minor);
     let CreateRequest { config, host, networking, flat_readonly, .. } = request;
     if before(25) {
-        // Clients removed their containers themselves.
+        // Before API 1.25, the client implemented `--rm` itself.
         host.auto_remove = false;
     }
     if before(40) && host.ipc_mode.is_empty() {
@@ -51,7 +51,8 @@ pub fn adapt_to_version(
         host.pids_limit = None;
     }
     if before(44) {
-        // It was an address in the container's main network, which must be one of its own.
+        // Before API 1.44, the MAC address applies to the container's main network, so the container needs its own
+        // interface there.
         let mode = request.host.network();
         if !request.config.mac_address.is_empty()
             && (matches!(mode, "host" | "none") || mode.starts_with("container:"))
@@ -114,7 +115,7 @@ fn adapt_address(request: &mut CreateRequest) -> Result<Option<String>> {
     let mode = request.host.network().to_owned();
     if !matches!(mode.as_str(), "host" | "none") && !mode.starts_with("container:") {
         let endpoints = &mut request.networking.endpoints_config;
-        // The default network goes by two names.
+        // The default network may be called either `bridge` or `default`.
         let key = if mode == "bridge" && endpoints.contains_key("default") { "default".into() } else { mode };
         if !endpoints.is_empty() && !endpoints.contains_key(&key) {
             return Err(Error::bad(

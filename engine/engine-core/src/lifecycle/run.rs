@@ -34,7 +34,8 @@ impl Record {
         if self.state.is_paused() {
             return Err(Error::conflict("cannot start a paused container, try unpause instead"));
         }
-        // A request that is served before the clean-up was queued while the program still ran.
+        // If the clean-up is still pending, this request was queued before the program exited, so the container counts
+        // as already running.
         if self.state.needs_cleanup || !matches!(self.state.phase, Phase::Stopped | Phase::Restarting) {
             return Ok(false);
         }

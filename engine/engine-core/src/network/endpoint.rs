@@ -81,7 +81,7 @@ pub fn show(shown: &mut EndpointSettings, endpoint: &Endpoint, internal: bool) {
 pub fn clear(shown: &mut EndpointSettings) {
     let address =
         [&shown.ip_address, &shown.global_ipv6_address].into_iter().find_map(|a| a.parse::<IpAddr>().ok());
-    // Made from the address, unless the user chose it.
+    // Clear a MAC address that was derived from the IP address, but keep one that the user chose.
     if address.is_some_and(|address| shown.mac_address == mac_of(address)) {
         shown.mac_address.clear();
     }
@@ -164,7 +164,7 @@ mod tests {
             show(&mut settings, &endpoint, false);
             assert_eq!(settings.ip_address, "10.0.0.2");
             clear(&mut settings);
-            // As after a start that failed before it had an address.
+            // Clear again, as happens when a start fails before an address is assigned.
             clear(&mut settings);
             assert_eq!((settings.ip_address.as_str(), settings.mac_address.as_str()), ("", kept));
         }

@@ -56,7 +56,7 @@ pub fn resources(host: &HostConfig) -> Resources {
         oom_kill_disable: host.oom_kill_disable.unwrap_or(false),
         cpu_shares: positive(host.cpu_shares),
         cpu_period: positive(host.cpu_period),
-        // An update may have left "without a limit" beside a number of processors.
+        // `nano_cpus` takes precedence, because an update may have left an unlimited quota alongside it.
         cpu_quota: Some(host.cpu_quota).filter(|n| *n != 0 && host.nano_cpus == 0),
         nano_cpus: positive(host.nano_cpus),
         cpuset_cpus: host.cpuset_cpus.clone(),

@@ -75,7 +75,7 @@ impl ProcessContext<'_> {
         crate::network::links::add_environment(&mut env, &record.name, self.links);
         let host = &record.host;
         let mut capabilities = caps::of(host)?;
-        // A privileged exec gains capabilities, and keeps the container's filter.
+        // A privileged exec gains capabilities, and keeps the container's seccomp filter.
         let seccomp = (self.compile)(Seccomp::of(host, self.config), &capabilities)?;
         if exec.privileged {
             capabilities = caps::of(&HostConfig { privileged: true, ..HostConfig::default() })?;
@@ -94,7 +94,7 @@ impl ProcessContext<'_> {
             capabilities,
             no_new_privileges: no_new_privileges(host, self.config),
             rlimits: rlimits(host, self.config),
-            // Also when it is 0: it must not inherit the engine's own score.
+            // Set the score even when it is 0, so that the process does not inherit the engine's score.
             oom_score_adj: Some(host.oom_score_adj),
             apparmor: None,
         })

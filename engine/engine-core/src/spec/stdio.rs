@@ -23,7 +23,7 @@ pub(super) fn log(record: &Record, path: PathBuf) -> Result<Log> {
     if log_driver::forwards(&config.kind) {
         let size: u64 = option("cache-max-size").and_then(engine_api::size::parse).unwrap_or(20 << 20);
         let files = option("cache-max-file").and_then(|n| n.parse().ok()).unwrap_or(5);
-        // A single file would be emptied under the process that forwards it.
+        // Use at least two files, because rotation would truncate a single file while the forwarder is reading it.
         let (max_size, max_file) = if files < 2 { (size.div_ceil(2), 2) } else { (size, files) };
         return Ok(Log::JsonFile { path, max_size, max_file, attrs });
     }
@@ -31,7 +31,8 @@ pub(super) fn log(record: &Record, path: PathBuf) -> Result<Log> {
         let tag = tag(record, template).map_err(|error| failed(format!("tag: {error}")))?;
         attrs.extend((!tag.is_empty()).then(|| ("tag".to_owned(), tag)));
     }
-    // The local driver is for those who want bounds without setting them; its files are private.
+    // The `local` driver limits the log's size by default. Its files are private to the engine, so they can use the
+    // JSON format.
     let (size, files) = if config.kind == "local" { (20 << 20, 5) } else { (0, 1) };
     Ok(Log::JsonFile {
         path,

@@ -53,7 +53,7 @@ pub fn namespaced_sysctls(
         }
     }
     if has_own_network {
-        // In a network of its own every user may ping, and serve on any port.
+        // If the container has its own network namespace, let every user ping and listen on any port.
         for (key, value) in [("ip_unprivileged_port_start", "0"), ("ping_group_range", "0 2147483647")] {
             if system.exists(&Path::new("/proc/sys/net/ipv4").join(key)) {
                 all.entry(format!("net.ipv4.{key}")).or_insert_with(|| value.to_owned());

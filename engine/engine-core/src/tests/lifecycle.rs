@@ -25,7 +25,8 @@ fn exit(record: &mut Record, code: i32) -> Vec<Effect> {
 
 #[test]
 fn policies_restart_after_an_exit_and_after_a_reboot() {
-    // Policy, how it was stopped, exit code; restarted at once, started by the next engine.
+    // Each case is the policy, the stop reason, the exit code and two expectations: whether the container restarts
+    // immediately, and whether the next engine starts it.
     for (policy, stop, code, expected) in [
         ("no", None, 1, (false, false)),
         ("always", None, 0, (true, true)),

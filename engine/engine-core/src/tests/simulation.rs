@@ -286,7 +286,7 @@ impl World {
         self.record = self.disk.clone();
         self.record.state = serde_json::from_value(serde_json::json!(self.disk.state)).unwrap();
         self.process = self.process.filter(|process| process.executed && !reboot);
-        // A SIGKILL that is pending in a frozen process is the kernel's business.
+        // Stop tracking a SIGKILL that is pending in a frozen process, because delivering it is up to the kernel.
         self.process.iter_mut().for_each(|process| process.killed = false);
         let now = self.now();
         let found = match self.process {

@@ -26,7 +26,7 @@ pub(super) async fn start(
 ) -> Result<(String, SessionStream)> {
     let mut process = Process { args, tty, console_size: None, ..program.spec().process.clone() };
     if tty {
-        // A value of the container's own comes later, and wins.
+        // Insert the default first, so that the container's own `TERM` overrides it.
         process.env.insert(0, "TERM=xterm".into());
     }
     let id = engine_host::random::id();
@@ -72,11 +72,11 @@ async fn relay(
     output: &Output,
 ) -> io::Result<()> {
     let SessionStream { output: from_program, input: mut to_program } = stream;
-    // Where the end of stdin does not reach the program, it detaches the client.
+    // If the end of stdin is not passed on to the program, the client is detached instead.
     let passes_end = exec.is_some() || (program.spec().stdin == Stdin::Once && !program.spec().process.tty);
     let detached = Notify::new();
     let inward = async {
-        // The program may end at any time; the other direction reports that.
+        // Ignore errors in writing to the program. It may exit at any time, and `outward` reports the exit.
         loop {
             match input.next().await? {
                 Event::Stdin(bytes) => drop(to_program.write(&bytes).await),

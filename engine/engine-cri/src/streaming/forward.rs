@@ -67,7 +67,8 @@ async fn connect(namespace: Arc<File>, port: u16) -> io::Result<TcpStream> {
 /// Connects to a loopback port in the pod, trying IPv4 and then IPv6.
 async fn connect_once(namespace: Arc<File>, port: u16) -> io::Result<TcpStream> {
     let (sender, sockets) = oneshot::channel();
-    // A socket stays in the namespace in which it was created. The thread that went there is not used again.
+    // A socket stays in the namespace in which it was created, so a throwaway thread enters the pod's namespace to
+    // create the sockets.
     std::thread::Builder::new().name("port-forward".into()).spawn(move || {
         let entered = move_into_link_name_space(namespace.as_fd(), Some(LinkNameSpaceType::Network));
         let _ = sender.send(entered.map(|()| (TcpSocket::new_v4(), TcpSocket::new_v6())));

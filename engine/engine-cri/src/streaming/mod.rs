@@ -134,7 +134,7 @@ async fn accept_connections(listener: TcpListener, handler: Arc<Sessions>) {
             accepted = limit.accept(|| listener.accept()) => accepted,
             Some(_) = connections.join_next() => continue,
         };
-        // Only the delay of keystrokes depends on it.
+        // A failure only adds latency to keystrokes.
         let _ = socket.set_nodelay(true);
         let (reader, writer) = socket.into_split();
         let serving =

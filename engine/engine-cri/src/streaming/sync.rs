@@ -29,7 +29,7 @@ pub(crate) async fn exec_sync(cri: &Arc<Cri>, request: ExecSyncRequest) -> Resul
     if let Ok(response) = timeout(Duration::from_secs(seconds), &mut collecting).await {
         return response;
     }
-    // It may end by itself in this moment.
+    // The command may have just exited by itself.
     let _ = program.signal(Some(&id), engine_core::signal::KILL).await;
     // If only a child in the background was left, the command's own result stands.
     if let Ok(Ok(response)) = timeout(KILL_TIMEOUT, collecting).await

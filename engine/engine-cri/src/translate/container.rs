@@ -115,7 +115,7 @@ fn namespaces(security: &LinuxContainerSecurityContext, around: &Surroundings<'_
             (NamespaceMode::Pod, _) => of_pod(pod.pid(), "pid"),
             (NamespaceMode::Container | NamespaceMode::Target, _) => Namespace::New,
         },
-        // Privileged agents of a node look at the cgroups of all pods.
+        // Privileged containers use the host's cgroup namespace, because node agents inspect the cgroups of all pods.
         cgroup: if around.is_cgroup2 && !security.privileged { Namespace::New } else { Namespace::Host },
         user: None,
     }

@@ -83,7 +83,7 @@ fn capabilities(security: &LinuxContainerSecurityContext) -> Result<Vec<String>>
     let added = wanted.add_capabilities.as_slice();
     let dropped = wanted.drop_capabilities.as_slice();
     let is_known = |text: &String| is(text, "ALL") || caps::NAMES.iter().any(|name| is(text, name));
-    // No container has a capability that does not exist, so dropping one is not an error.
+    // Only added capabilities are validated. Dropping an unknown capability is harmless, because no container has it.
     if let Some(unknown) = added.iter().find(|text| !is_known(text)) {
         return Err(invalid(format!("{unknown:?} is not a capability")));
     }

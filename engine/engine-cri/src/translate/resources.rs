@@ -28,7 +28,7 @@ pub(crate) fn updated(
     change: LinuxContainerResources,
 ) -> LinuxContainerResources {
     if change.memory_limit_in_bytes != 0 {
-        // The old limit of memory and swap together could be below the new one of memory.
+        // Reset the combined limit for memory and swap, which could be lower than the new memory limit.
         current.memory_swap_limit_in_bytes = 0;
     }
     for (field, value) in [

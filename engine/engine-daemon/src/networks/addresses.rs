@@ -61,7 +61,8 @@ impl Daemon {
             endpoint.gateway = pool.router().and_then(v4);
         }
         endpoint.mac.clone_from(&settings.mac_address);
-        // In an overlay, other machines derive it from the address.
+        // An overlay always uses the MAC address derived from the IP address, because other machines derive it in the
+        // same way.
         if let (true, Some(address)) = (endpoint.mac.is_empty() || network.is_overlay(), endpoint.address) {
             endpoint.mac = mac_of(address);
         }
@@ -103,7 +104,8 @@ impl Daemon {
         let mut all = self.networks.table();
         let network = all.get_mut(&endpoint.network)?;
         for (address, _) in endpoint.addresses() {
-            // An address that is taken twice would be a broken state file; the container has it anyway.
+            // A duplicate address would mean a corrupt state file. Ignore the error, because the container is using the
+            // address anyway.
             let _ = network.net.pool_of(address).map(|pool| pool.allocate(&endpoint.id, Some(address)));
         }
         Some(network.name.clone())

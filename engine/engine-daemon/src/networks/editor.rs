@@ -44,7 +44,7 @@ impl Editor<'_> {
         if record.is_bridge()
             && let Err(error) = self.set_up_bridge(record)
         {
-            // Each of these may have nothing to undo, and the first error says more.
+            // Ignore errors in these two steps. They may have nothing to undo, and the original error is more useful.
             let _ = record.remove_bridge();
             let _ = self.remove_record(record);
             if let Err(error) = self.write_firewall() {
@@ -57,7 +57,8 @@ impl Editor<'_> {
     }
 
     fn set_up_bridge(&self, record: &NetRecord) -> Result<()> {
-        // The record first: a restart adds a missing bridge, but a bridge without a record would keep its subnet for ever.
+        // Save the record first. A restart adds a missing bridge, but a bridge without a record would keep its subnet
+        // for ever.
         self.save(std::slice::from_ref(record))?;
         bridge::ensure(&record.net)?;
         self.write_firewall_with(Some(record))

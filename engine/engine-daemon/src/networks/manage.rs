@@ -25,7 +25,8 @@ impl Daemon {
     /// Replaces the ID of the `host` network with its name, because only the name selects the host's namespace.
     pub(crate) fn name_host_network(&self, host: &mut HostConfig) {
         let mode = &host.network_mode;
-        // Fewer digits may be the name of a network that does not exist yet, such as `db`.
+        // Require at least the whole short ID. A shorter prefix, such as `db`, may be the name of a network that does
+        // not exist yet.
         let is_host =
             |network: NetRecord| network.driver == "host" && mode.starts_with(names::short(&network.id));
         if self.networks.find(mode).is_ok_and(is_host) {

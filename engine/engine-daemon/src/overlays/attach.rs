@@ -149,7 +149,8 @@ impl Daemon {
             deferred.insert(record.id.clone());
             return Err(Error::missing(format!("network {called} not found")));
         }
-        // Right after a join the agent has not called yet.
+        // Query the swarm state too, because just after this node joins a swarm, the agent has not yet sent any
+        // networks.
         if overlays.applied().is_none() && !self.swarm_state().await.starts_with("active") {
             return found;
         }

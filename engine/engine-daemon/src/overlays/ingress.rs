@@ -179,7 +179,7 @@ impl Daemon {
         if self.config.relay {
             publish::relay(&networks.ports, &opened.ports)?;
         }
-        // For clients that mirror the machine's ports.
+        // This event notifies the clients that mirror the machine's ports.
         self.emit_network(&networks.find(GATEWAY_BRIDGE)?, "update", "ingress-sbox");
         Ok(changed?)
     }

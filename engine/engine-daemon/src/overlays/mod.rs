@@ -232,7 +232,7 @@ impl Daemon {
                 };
                 let successors = desired.networks.iter().filter(|(_, new)| collides(new));
                 let successors: Vec<_> = successors.map(|(id, _)| id.clone()).collect();
-                // Nothing says that a plain container will ever stop.
+                // Only swarm tasks may delay the network's replacement, because a plain container might never stop.
                 let holds =
                     |member: &Arc<Container>| successors.is_empty() || task_of(&member.record()).is_some();
                 if self.members(&id).iter().any(holds) {

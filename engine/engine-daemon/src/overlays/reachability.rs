@@ -91,7 +91,7 @@ impl Reachability {
         // A machine that has missed a ping does not wait for its turn.
         due.sort_by_key(|(_, peer)| (!(1..MISSES).contains(&peer.missed), peer.turn));
         for (machine, peer) in due.into_iter().take(PINGS) {
-            // It may have left a network without our knowledge, so each further ping tries another.
+            // The peer may have left a network without our knowledge, so try its next network after each missed ping.
             let (network, address) = &peer.addresses[peer.missed % peer.addresses.len()];
             peer.missed += usize::from(send(network, *address, *machine));
             peer.turn = self.round;

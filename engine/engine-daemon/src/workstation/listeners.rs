@@ -55,7 +55,7 @@ pub(super) async fn follow(daemon: &Daemon) {
             pause = (pause * 2).min(MAX_PAUSE);
             continue;
         }
-        // One search covers all that compose starts at once.
+        // Wait briefly, so that one scan covers all the containers that Compose starts together.
         sleep(FIRST_PAUSE).await;
         events = events.resubscribe();
         known = None;

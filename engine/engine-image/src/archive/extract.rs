@@ -209,7 +209,7 @@ impl Extractor<'_> {
         reader.watch.replaced(path, self.current(), name)?;
         remove_unless_mounted(self.current(), name)?;
         if was_directory {
-            // The current directory may have been reached through what is gone now.
+            // Reopen the current directory, because its path may have led through the directory that was just removed.
             let directory = path.parent().unwrap_or(Path::new("")).to_owned();
             self.parent = None;
             self.enter(&directory)?;
@@ -304,7 +304,7 @@ impl Extractor<'_> {
             return self.make_opaque(directory);
         }
         if hidden.starts_with(WHITEOUT) {
-            // Bookkeeping of a union file system long gone.
+            // Other `.wh..wh.` entries are metadata of the obsolete AUFS file system.
             return Ok(());
         }
         if hidden.is_empty() || hidden == b"." || hidden == b".." {
@@ -313,7 +313,7 @@ impl Extractor<'_> {
         self.enter(directory)?;
         let name = OsString::from(OsStr::from_bytes(hidden));
         match rustix::fs::statat(self.current(), &name, AtFlags::SYMLINK_NOFOLLOW) {
-            // It hides only what is below: something of this layer stays.
+            // A whiteout applies only to lower layers, so an entry of the same name in this layer is kept.
             Ok(stat) if FileType::from_raw_mode(stat.st_mode) == FileType::Directory => {
                 self.make_opaque(&directory.join(&name))
             }
@@ -425,7 +425,7 @@ fn set_xattrs(file: &OwnedFd, entry: &Entry) -> io::Result<()> {
 }
 
 fn times(entry: &Entry) -> Timestamps {
-    // Before the epoch: Docker sets the epoch.
+    // Like Docker, clamp times before 1970 to the epoch.
     let time = if entry.mtime < 0 {
         Timespec { tv_sec: 0, tv_nsec: 0 }
     } else {

@@ -210,7 +210,7 @@ fn describe(path: &[u8], kind: Kind, stat: &Stat) -> Entry {
     let mut entry = Entry::new(path, kind, stat.st_mode & 0o7777);
     entry.uid = stat.st_uid;
     entry.gid = stat.st_gid;
-    // Whole seconds, as Docker packs.
+    // Like Docker, store only whole seconds.
     entry.mtime = stat.st_mtime;
     entry
 }

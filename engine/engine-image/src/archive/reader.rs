@@ -76,7 +76,7 @@ impl<R: BufRead, W: Watch> Reader<R, W> {
             let entry = header::parse(&block)?;
             match entry.kind {
                 Kind::Other(b'x') => extensions.records = pax_records(&self.extension(entry.size)?)?,
-                // Global records: read past; images have none that matter.
+                // Skip global PAX records, which do not matter for images.
                 Kind::Other(b'g') => drop(self.extension(entry.size)?),
                 Kind::Other(b'L') => extensions.path = Some(long_name(self.extension(entry.size)?)),
                 Kind::Other(b'K') => extensions.link = Some(long_name(self.extension(entry.size)?)),
@@ -97,7 +97,8 @@ impl<R: BufRead, W: Watch> Reader<R, W> {
         for (key, value) in &extensions.records {
             apply(&mut entry, key, value, &mut sparse)?;
         }
-        // Before POSIX a directory was a file whose name ends in a slash. The name in the block may be only a part.
+        // Pre-POSIX archives store a directory as a file whose name ends in a slash. Check this after applying the
+        // extensions, because the name in the header block may be truncated.
         let is_sparse = block[156] == b'S' || sparse.is_sparse();
         if entry.kind == Kind::File && !is_sparse && entry.path.ends_with(b"/") {
             entry.kind = Kind::Folder;

@@ -55,7 +55,8 @@ impl Watch for Recorder {
     }
 
     fn replaced(&mut self, path: &Path, parent: BorrowedFd<'_>, name: &OsStr) -> io::Result<()> {
-        // A file's record is made before room is made for it: only the one before it counts.
+        // The new file is recorded before the old file is removed, so skip the last record when looking for the old
+        // file.
         let own = self.records.len().wrapping_sub(1);
         let before = self.records.iter().enumerate().rposition(|(at, record)| {
             at != own && matches!(record, Record::File { path: recorded, .. } if recorded == path)

@@ -29,7 +29,8 @@ impl Registry {
     /// Returns an HTTP client with the proxies and certificates configured for `host[:port]`. It is meant for
     /// HTTP-based protocols other than the registry protocol.
     pub fn http_client(&self, host: &str) -> Result<reqwest::Client> {
-        // Its requests are not checked one by one, and must not go around an unusable proxy.
+        // Check the proxies now. The returned client's requests are not checked individually, and must not bypass an
+        // unusable proxy.
         let routes = super::proxy::Routes::new(&self.inner.config.proxies, host);
         for scheme in ["https", "http"] {
             let url = parse_url(&format!("{scheme}://{host}"))?;

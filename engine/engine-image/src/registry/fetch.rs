@@ -71,7 +71,7 @@ impl Fetch {
         sink: Arc<dyn Sink>,
     ) -> Result<LayerHold> {
         let _slot = self.registry.inner.transfers.download_slot(&layer.digest, &*sink).await;
-        // It may have come meanwhile, in another compression or by a load.
+        // The layer may have arrived during the wait, from a differently compressed blob or from `docker load`.
         if let Some(hold) = self.store.hold_layer(&diff_id) {
             return Ok(hold);
         }
@@ -142,7 +142,7 @@ impl Fetch {
                 return Err(registry_error(message, 400));
             }
             if !sender.send(chunk).await {
-                // The unpacker gave up; its reason is the better one.
+                // Unpacking has failed. The caller reports the unpacker's error, which is more useful.
                 return Ok(());
             }
             if Instant::now() >= next_report {

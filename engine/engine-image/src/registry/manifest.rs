@@ -286,7 +286,7 @@ mod tests {
         assert_eq!(chosen(&amd64, "linux/amd64/v4"), Some(0));
         assert_eq!(chosen(&["linux/arm/v5", "linux/arm/v6", "linux/arm64"], "linux/arm/v7"), Some(1));
         assert_eq!(chosen(&["unknown/unknown", "linux/arm64"], "linux/amd64"), None);
-        // No platform at all is better than none that fits, and worse than one that does.
+        // An entry without a platform is chosen only if no other entry matches.
         assert_eq!(chosen(&["unknown/unknown", ""], "linux/amd64"), Some(1));
         assert_eq!(chosen(&["", "linux/386"], "linux/amd64"), Some(1));
     }

@@ -282,7 +282,7 @@ mod tests {
         assert_eq!(urls("127.0.0.1:5000").await, ["https://127.0.0.1:5000", "http://127.0.0.1:5000"]);
         assert_eq!(urls("[fd00::1]:5000").await, ["https://[fd00::1]:5000", "http://[fd00::1]:5000"]);
         assert_eq!(urls("11.1.2.3").await, ["https://11.1.2.3"]);
-        // The last is a name that leads to 127.0.0.1 without a name server.
+        // `registry.localhost` resolves to 127.0.0.1 without a name server.
         for insecure in ["10.1.2.3:80", "reg.local:5000", "[::1]:5000", "registry.localhost:5000"] {
             assert!(registry.is_insecure(insecure).await, "{insecure}");
         }

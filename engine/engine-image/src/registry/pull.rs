@@ -115,7 +115,8 @@ impl Registry {
         let before = store.resolve(reference);
         let wanted = platform.cloned().unwrap_or_else(Platform::best_here).to_string();
         let pulling = Event::status_of(name.clone(), format!("Pulling from {}", reference.path()));
-        // Registries count downloads of manifests, and limit them: what a name still means here costs none.
+        // Registries rate-limit manifest downloads. Get the digest first, and skip the download if the store already
+        // has that image.
         let reported = match reference.digest() {
             Some(digest) => Some(*digest),
             None => session.digest_of(&name).await?,

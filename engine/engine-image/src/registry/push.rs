@@ -201,7 +201,7 @@ impl Push {
         let short = layer.diff_id.short();
         let transfers = &self.registry.inner.transfers;
         let _slot = transfers.upload_slot(self.repository.domain(), &layer.diff_id, &*self.sink).await;
-        // A push that had its turn before may have noted where to mount it from.
+        // Reload the layer, because a push that ran during the wait may have recorded a repository to mount it from.
         let layer = &self.store.layer(&layer.diff_id).unwrap_or_else(|| layer.clone());
         let known = layer.blob.clone().or_else(|| layer.pushed.clone());
         let (blob, sent) = match known {
@@ -289,7 +289,7 @@ impl Push {
                 done @ Mount::Done(_) => return done,
                 Mount::Upload(location) => {
                     if let Some(unused) = begun.replace(location) {
-                        // The registry forgets it by itself if this fails.
+                        // If this fails, the registry expires the unused upload by itself.
                         let _ = self.session.request(Method::DELETE, &unused, |request| request).await;
                     }
                 }

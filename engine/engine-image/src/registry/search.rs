@@ -88,7 +88,7 @@ impl Registry {
         for endpoint in self.endpoints(domain).await {
             let url = format!("{}/v1/_ping", endpoint.url);
             let http = self.http(&endpoint)?;
-            // Any answer will do: registries of version 2 say 404 here, and again to the search.
+            // Accept any response. A v2 registry returns 404 both for this ping and for the search.
             match http.send(http.client.get(&url).timeout(TIMEOUT)).await {
                 Ok(_) => return Ok(endpoint),
                 Err(failure) => failures.push(failure.error.report()),
@@ -114,7 +114,7 @@ fn split(term: &str) -> (&str, &str) {
         _ => (HUB, term),
     };
     let domain = if domain == "index.docker.io" { HUB } else { domain };
-    // The hub lists its official images without that.
+    // Docker Hub lists its official images without the `library/` prefix.
     let wanted = if domain == HUB { wanted.strip_prefix("library/").unwrap_or(wanted) } else { wanted };
     (domain, wanted)
 }

@@ -85,7 +85,7 @@ impl Session {
         let mut failure: Option<SendError> = None;
         for endpoint in registry.endpoints(domain).await {
             let url = endpoint.url.clone();
-            // Plain HTTP to a port with TLS fails too, and says less.
+            // If the port speaks TLS, the plain HTTP attempt fails too. Keep the handshake error, which is more useful.
             let has_tls = failure.as_ref().is_some_and(|earlier| earlier.is_handshake_failure);
             match Self::at(registry, endpoint, repository, auth, actions).await {
                 Ok(session) if has_tls && session.ping.status == StatusCode::BAD_REQUEST => {}
@@ -93,7 +93,7 @@ impl Session {
                 Ok(session) => return Ok(session),
                 Err(latest) => {
                     tracing::debug!(%url, error = %latest.error.report(), "registry endpoint does not answer");
-                    // Of https and then http on the same host, Docker reports the last.
+                    // If both HTTPS and HTTP fail on the same host, Docker reports the last error.
                     failure = Some(latest);
                 }
             }
@@ -285,7 +285,7 @@ impl Session {
         let auth = if self.is_trusted(url) { &self.auth } else { &anonymous };
         let authorization = match challenge {
             Challenge::Basic if auth.username.is_empty() => return Ok(None),
-            // An anonymous token would make any password look right.
+            // A login must not fall back to an anonymous token, which would make any password appear valid.
             Challenge::Bearer { .. } if self.login.is_some() && !self.is_trusted(url) => return Ok(None),
             Challenge::Basic => {
                 format!("Basic {}", STANDARD.encode(format!("{}:{}", auth.username, auth.password)))
@@ -318,7 +318,7 @@ impl Session {
     }
 
     fn scopes(&self, url: &Url, demanded: &str, mount_source: &str) -> Vec<String> {
-        // Behind a vanity name, the repository may have another one.
+        // A vanity domain may redirect to a registry where the repository has a different name.
         let redirected = if url.origin() == self.home.origin() { None } else { origin::repository(url) };
         let repository = redirected.unwrap_or(&self.repository);
         let mut scopes = Vec::new();

@@ -93,7 +93,7 @@ fn tls(host: &str, certificates: &Path, verify: bool) -> Result<ClientConfig> {
     let found = with_extension(&files, "cert").find_map(|path| Some((path, client_identity(path)?)));
     let Some((path, (chain, key))) = found else { return Ok(builder.with_no_client_auth()) };
     builder.clone().with_client_auth_cert(chain, key).or_else(|_| {
-        // This takes X.509 version 1 too, but only as plain PEM.
+        // This fallback also accepts X.509 version 1 certificates, but only as plain PEM.
         let identity = net_tls::identity(path, &path.with_extension("key")).map_err(|error| {
             ImageError::Invalid(format!("the client certificate {} is unusable: {error}", path.display()))
         })?;

@@ -18,7 +18,8 @@ impl Store {
             .filter_map(|diff_id| index.layers.remove(diff_id))
             .collect();
         let kept_blobs: HashSet<Digest> = if gone.is_empty() { HashSet::new() } else { index.blobs() };
-        // Records and directories go under the lock, so that a twin coming in now finds all of it or nothing.
+        // Remove the records and directories while holding the lock, so that a concurrent import of the same layer
+        // finds it either complete or absent.
         for layer in gone {
             for extension in ["json", "split"] {
                 self.remove_file(&self.layer_file(&layer.diff_id, extension));

@@ -182,7 +182,7 @@ impl Store {
                 }
             })
             .collect();
-        // Newest first, but layers belong to steps from the oldest on.
+        // The history is listed newest first, but had to be built oldest first to match layers to steps.
         lines.reverse();
         let mut current = index.images.get(&image.id).cloned();
         for line in &mut lines {

@@ -258,7 +258,7 @@ impl Store {
         let syncer = &self.inner.syncer;
         loop {
             while syncer.again.load(Ordering::SeqCst) {
-                // Steps of a build come in a row; one sync serves them all.
+                // Build steps finish in quick succession, so wait briefly to cover several with one sync.
                 std::thread::sleep(SYNC_DELAY);
                 syncer.again.store(false, Ordering::SeqCst);
                 if let Err(error) = self.sync_now() {
@@ -266,7 +266,7 @@ impl Store {
                 }
             }
             syncer.running.store(false, Ordering::SeqCst);
-            // A request between the last look and the line above would be lost otherwise.
+            // Check again, or a request that arrived just before `running` was cleared would be lost.
             if !syncer.again.load(Ordering::SeqCst) || syncer.running.swap(true, Ordering::SeqCst) {
                 return;
             }
@@ -285,11 +285,11 @@ impl Store {
             if let Err(error) = store.sync_now() {
                 tracing::warn!(error = %error.report(), "could not sync the image store");
             }
-            // The caller may have gone on.
+            // The caller may have stopped waiting.
             let _ = done.send(());
         };
         if std::thread::Builder::new().name("image-settle".into()).spawn(sync).is_ok() {
-            // Either way the caller goes on.
+            // Return whether or not the sync finishes in time.
             let _ = synced.recv_timeout(limit);
         }
     }
@@ -310,7 +310,7 @@ impl Store {
         for marker in markers {
             files::remove_if_there(&marker).map_err(ImageError::file("remove", marker))?;
         }
-        // A marker that came back after a power cut would have its layer dropped.
+        // Sync the removals. If a marker reappeared after a power cut, its layer would be dropped as damaged.
         sync_path(&directory)
     }
 
@@ -318,7 +318,8 @@ impl Store {
     /// separately, when they are set.
     pub fn sync_image(&self, id: &crate::ImageId) -> Result<()> {
         self.sync_now()?;
-        // It may have brought no layer of its own, and another thread may just have removed the markers.
+        // `sync_now` does nothing without markers. That happens if the image added no layer, or if another thread has
+        // just removed the markers.
         let config = self.path("images", &format!("{}.json", id.hex()));
         [config, self.path("images", ""), self.path("unsynced", "")]
             .iter()

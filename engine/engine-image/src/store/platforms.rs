@@ -36,7 +36,7 @@ impl Store {
             }
             let image = self.add_image(raw, parent)?;
             if let Some(parent) = &parent {
-                // It may have been pulled before.
+                // Set the parent explicitly, because the image may already exist from an earlier pull.
                 self.set_parent(&image.id, parent)?;
             }
             next = self.image(&image.id);

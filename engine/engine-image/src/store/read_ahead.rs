@@ -62,7 +62,7 @@ impl BufRead for Stream {
             && let Ok(next) = self.chunks.recv()
         {
             let previous = std::mem::replace(&mut self.current, next?);
-            // A buffer that is not taken back is freed.
+            // Return the buffer for reuse. If that fails, the buffer is simply freed.
             let _ = self.used.send(previous.buffer);
         }
         Ok(&self.current.buffer[self.current.unread.clone()])

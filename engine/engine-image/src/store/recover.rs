@@ -29,7 +29,7 @@ pub(super) fn empty_temporary(root: &Path) -> Result<()> {
         super::layers::remove_in_background(stale);
     }
     if fs::read_dir(&directory).is_ok_and(|mut entries| entries.next().is_none()) {
-        // Another directory in its place would take room, of which a full disk has none.
+        // Keep the empty directory, because creating a replacement would fail on a full disk.
         return Ok(());
     }
     collect::empty_in_background(&directory, &aside).map_err(ImageError::file("empty", &directory))?;
@@ -102,7 +102,8 @@ fn read_images(root: &Path, layers: &HashMap<DiffId, Arc<Layer>>) -> Result<Hash
     for (hex, path) in files_with(root, "images", "json")? {
         let raw = fs::read(&path).map_err(ImageError::file("read", &path))?;
         let id = Digest::of(&raw);
-        // Earlier releases skipped a field in another case, so they stored images where it has the wrong type.
+        // Fall back to case-sensitive parsing. Earlier releases ignored fields with unexpected capitalisation, so a
+        // stored image may have such a field with the wrong type.
         let config = crate::go_json::read::<ImageConfig>(&raw).or_else(|_| serde_json::from_slice(&raw));
         let config = match config {
             Ok(config) if id.hex() == hex => config,

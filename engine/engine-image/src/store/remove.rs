@@ -48,7 +48,8 @@ impl Store {
         loop {
             let id = editor.lookup(text)?.id;
             let would_delete = is_id_prefix(&id, text) || is_single(&editor.references_to(&id));
-            // Read once: the removal must not succeed because the container that made waiting pointless has gone.
+            // Read the image's users only once. If a container uses the image, an unforced removal skips the wait for
+            // leases, so it must fail even if that container disappears meanwhile.
             let users = used_by(&id);
             let used_by = |other: &ImageId| if *other == id { users.clone() } else { used_by(other) };
             let may_succeed = force || users.is_empty();
@@ -252,7 +253,7 @@ impl Editor<'_> {
                 format!("image is being used by running container {}", short(&user.container)),
             );
         }
-        // A stopped container is the better reason, unless the removal is forced.
+        // If a stopped container also blocks the removal, report the container rather than the lease.
         if self.is_leased(id) && (force || users.is_empty()) {
             return Some(Conflict::leased());
         }

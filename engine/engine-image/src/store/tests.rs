@@ -190,7 +190,8 @@ fn an_interrupted_store_is_clean_at_the_next_start() {
     let root = fixture.store.root().to_owned();
     let image = image_of(&fixture.store, &[tar_of(&[file("x", "1")])]);
     fixture.store.tag(&image.id, &Reference::parse("a").expect("fine").with_default_tag()).expect("tagged");
-    // Every point at which a kill can leave something: unfinished directories and files, a layer without image, …
+    // Create every kind of leftover that a killed process can cause, such as unfinished files and a layer without an
+    // image.
     fs::create_dir_all(root.join("tmp/7/half")).expect("made");
     fs::create_dir_all(root.join("l/zz")).expect("made");
     fs::write(root.join("layers").join(format!("{}.split", "b".repeat(64))), "x").expect("made");
@@ -254,7 +255,8 @@ fn hostile_layers_reach_nothing_outside() {
         tar_of(&[file(&"d/".repeat(5000), "x")]),
     ];
     for (number, tar) in attacks.iter().enumerate() {
-        // Refused or bent to the inside, both are fine; nothing outside may change.
+        // The archive may be rejected, or its paths may be confined to the layer. Either way, nothing outside may
+        // change.
         let outcome = fixture.store.import_layer(&tar[..]).map(|hold| *hold.diff_id());
         assert_eq!(
             fs::read(outside.join("canary")).expect("still there"),

@@ -106,7 +106,8 @@ impl Store {
         let upper = overlay::open_directory(directory).map_err(ImageError::file("open", directory))?;
         let failed = || ImageError::stream("could not record the step's changes");
         let mut facts = record(upper.as_fd(), Precision::Usual).map_err(failed())?;
-        // A layer with the same tar takes this one's place, so the tar must tell them apart if later steps can.
+        // An existing layer with the same tar would be reused. If later steps could see a difference between the two
+        // layers, record exact metadata so that the tars differ too.
         if needed == Precision::Exact
             && let Some(twin) = self.hold_layer(&facts.diff_id)
         {

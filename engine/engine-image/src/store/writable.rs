@@ -205,7 +205,8 @@ impl Store {
     /// because a build creates one for each step.
     fn trim_inits(&self, newest: &str) {
         let mut index = self.index();
-        // Another thread that has just chosen one has not entered its layer yet.
+        // Do not trim while another thread is creating a writable layer. That thread may have chosen an init layer that
+        // the index does not yet show as used.
         if index.inits.len() <= MAX_INITS || self.inner.creating.load(Ordering::SeqCst) > 1 {
             return;
         }

@@ -162,7 +162,7 @@ impl Store {
             }
             let ids: Vec<_> =
                 items.iter().map(|item| self.add_item(item, parts, quiet, sink)).collect::<Result<_>>()?;
-            // A parent may come after its children.
+            // Set the parents in a second pass, because the manifest may list a parent after its children.
             for (id, item) in ids.iter().zip(&items) {
                 if let Some(parent) = item.parent.as_deref().and_then(|parent| parent.parse::<Digest>().ok())
                 {

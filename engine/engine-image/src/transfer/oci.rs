@@ -58,7 +58,7 @@ impl Store {
         let mut known = BTreeSet::new();
         for descriptor in fitting(&index.manifests, parts.platform.as_ref()) {
             let names = names_of(descriptor);
-            // Of several platforms under one name the first is the best.
+            // If several platforms share a name, load only the first, which is the best match.
             if !names.is_empty() && !known.insert(names.clone()) {
                 continue;
             }

@@ -65,7 +65,7 @@ impl Store {
                 return Ok(matching);
             }
         }
-        // A bare name is repeated as it was given.
+        // For a name without a tag or digest, the error quotes the name exactly as given.
         let is_bare = Reference::parse(name).map_or(true, |reference| reference.is_name_only());
         let found = self.lookup(name).map_err(|error| match error {
             ImageError::NoSuchImage(_) if is_bare => ImageError::NoSuchImage(name.to_owned()),

@@ -28,7 +28,7 @@ fn an_unchanged_image_costs_no_download() {
     fixture.reported();
 
     let up_to_date = format!(r#"{{"status":"Status: Image is up to date for {name}"}}"#);
-    // The store knows it after a restart too.
+    // The store remembers the pulled manifest across a restart.
     drop(two);
     let two = fixture.store("two");
     assert_eq!(fixture.pull(&two, &name, &anonymous), Ok(made.id));
@@ -37,7 +37,7 @@ fn an_unchanged_image_costs_no_download() {
     let requests = mock.requests();
     assert_eq!((count(&requests, "HEAD", "/manifests/1"), requests.len()), (1, 1), "{requests:?}");
 
-    // By digest not even that is needed, and after a push neither.
+    // Nothing is downloaded for a pull by digest either, or for a pull into the store that pushed the image.
     let digest = two.digests_of(&made.id).remove(0);
     fixture.pull(&two, &digest, &anonymous).expect("pulled");
     fixture.pull(&one, &name, &anonymous).expect("pulled");
@@ -94,7 +94,7 @@ fn a_mount_that_is_refused_becomes_an_upload() {
 
     let own = mock.name("own/app:1");
     store.tag(&made.id, &Reference::parse(&own).expect("fine")).expect("tagged");
-    // The mock keeps blobs for all repositories; here they are missing.
+    // The mock shares its blobs among all repositories, so make this server report every blob as missing.
     let strict = Mock::serve(move |request| {
         forbidden(request).or_else(|| {
             let missing = request.is("HEAD", "/blobs/");

@@ -394,7 +394,7 @@ fn a_kill_at_any_moment_leaves_no_half_image() {
             }
             Err(_) => {
                 absent += 1;
-                // Without its name the image may be there, but then whole.
+                // The image may exist without its tag, but must then be complete.
                 for image in store.images() {
                     store
                         .save(&store.plan_save(&[image.id.to_string()]).expect("known"), &mut std::io::sink())

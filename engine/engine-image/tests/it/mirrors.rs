@@ -37,7 +37,7 @@ fn the_first_mirror_that_has_an_image_gives_it() {
     fixture.push(&one, &format!("127.0.0.1:{}/library/app:1", full.port), &anonymous).expect("pushed");
     fixture.reported();
     let url = |port: u16| format!("http://127.0.0.1:{port}");
-    // One that is down, one that has it not, one that has it.
+    // The first mirror is down, the second lacks the image, and the third has it.
     let mirrors = ["http://127.0.0.1:1".to_owned(), url(empty.port), url(full.port)];
     let two = fixture.store("two");
     assert_eq!(pull(&fixture, &two, "app:1", &mirrors), Ok(made.id));
@@ -57,7 +57,7 @@ fn without_help_of_mirrors_the_hub_is_used() {
     let mirrors = ["http://127.0.0.1:1".to_owned(), format!("http://127.0.0.1:{}", empty.port)];
     let error = pull(&fixture, &fixture.store("one"), "app:1", &mirrors).expect_err("there is no hub");
     assert!(error.contains("https://registry-1.docker.io/v2/"), "{error}");
-    // Mirrors are the hub's alone.
+    // Mirrors are used only for Docker Hub.
     let other = "127.0.0.1:1/app:1";
     let error = pull(&fixture, &fixture.store("two"), other, &mirrors).expect_err("the port is closed");
     assert!(error.contains("127.0.0.1:1/v2/"), "{error}");

@@ -70,7 +70,7 @@ fn a_download_that_keeps_stalling_lasts_while_it_progresses() {
     let Some(mut fixture) = fixture() else { return };
     let count = AtomicUsize::new(0);
     let mock = Mock::serve(move |request| {
-        // The configuration comes first.
+        // Blob request 0 is for the image's configuration, and does not stall.
         let attempt = request.is("GET", "/blobs/").then(|| count.fetch_add(1, Relaxed))?;
         (1..=6).contains(&attempt).then_some(Answer::StallAfter(attempt * 10))
     });
@@ -103,7 +103,7 @@ fn an_upload_may_take_longer_than_any_timeout() {
     if !test_kit::own_mounts_and_network() {
         return;
     }
-    // The usual buffers would take the whole layer at once.
+    // Shrink the socket buffers, which by default would absorb the whole layer at once.
     for buffer in ["tcp_rmem", "tcp_wmem"] {
         std::fs::write(format!("/proc/sys/net/ipv4/{buffer}"), "262144 262144 262144")
             .expect("our own network");
@@ -114,7 +114,7 @@ fn an_upload_may_take_longer_than_any_timeout() {
     timing.stall = timing.response;
     fixture.client = fixture.client.with_timing(timing);
     let name = format!("127.0.0.1:{}/app:1", slow_uplink_to(Mock::serve(|_| None).port));
-    // It repeats beyond gzip's window.
+    // The repeated block is larger than gzip's window, so the layer does not compress.
     let noise: Vec<u8> = (0..2048u32).flat_map(|n| *Digest::of(&n.to_le_bytes()).as_bytes()).collect();
     let store = fixture.store("one");
     image(&store, &[layer(&[("noise", noise.repeat(220))])], &name);

@@ -118,7 +118,7 @@ fn the_limit_counts_all_pulls_and_an_abandoned_download_frees_its_slot() {
     let Some(world) = World::new() else { return };
     let fixture = &world.fixture;
     fixture.reported();
-    // In another store, it is another download.
+    // Each pull uses its own store, so that the pulls do not share a download.
     let pull = |store: &str| fixture.start_pull(&fixture.store(store), &world.mock.name("base:1"));
     let mut pulls = vec![pull("a"), pull("b"), pull("c")];
     test_kit::eventually("three run", LIMIT, || world.base_requests() == 3);

@@ -230,7 +230,7 @@ fn pushes_and_pulls_get_tokens_for_what_they_do() {
     assert_eq!(requested.len(), 1, "one token is enough for a pull: {requested:?}");
     assert_eq!(requested[0].scopes, ["repository:team/app:pull"]);
 
-    // A layer is mounted from a repository that the token may be used for as well.
+    // To mount a layer from another repository, the token's scope must include that repository too.
     let other = format!("127.0.0.1:{}/team/other:1", daemon.port);
     store.tag(&made.id, &engine_image::Reference::parse(&other).expect("fine")).expect("tagged");
     fixture.reported();

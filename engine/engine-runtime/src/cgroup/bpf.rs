@@ -113,7 +113,7 @@ struct AttachAttributes {
 }
 
 fn bpf<T>(command: i32, attributes: &T) -> io::Result<i32> {
-    // SAFETY: the attributes have the layout this command reads, and its size.
+    // SAFETY: `attributes` has the layout that this command reads, and its size is passed with it.
     let result =
         unsafe { libc::syscall(libc::SYS_bpf, command, std::ptr::from_ref(attributes), size_of::<T>()) };
     if result < 0 { Err(io::Error::last_os_error()) } else { Ok(result as i32) }

@@ -36,7 +36,8 @@ const STANDARD_DEVICES: [&str; 12] = [
 pub(super) fn create(spec: &Cgroup, resources: &Resources) -> Result<(), RuntimeError> {
     let v2 = spec.v1.is_empty();
     for dir in spec.v1.iter().chain(&spec.v2) {
-        // Creating is the same for every controller. It drops its error, which a second attempt brings back.
+        // Any controller type can create the directory. `create` discards its error, so after a failure try again with
+        // `create_dir_all` to get the error.
         let group = PidController::new(dir.clone(), v2);
         group.create();
         if !group.exists() {
@@ -46,8 +47,9 @@ pub(super) fn create(spec: &Cgroup, resources: &Resources) -> Result<(), Runtime
     if let Some(dir) = v1_dir(spec, "cpuset").filter(|dir| !has_cpus(dir)) {
         inherit(dir, "cpuset.cpus")?;
         inherit(dir, "cpuset.mems")?;
-        // Each such write rebuilds the scheduler's domains from all cpusets. From now on the kernel copies the
-        // values; if it refuses, the next container comes here too. The root of the hierarchy stays as it is.
+        // Each write to a cpuset makes the kernel rebuild its scheduler domains from all cpusets. Set `clone_children`
+        // on the parent, unless it is the hierarchy's root, so that the kernel copies the values for later containers.
+        // If that fails, the next container repeats the writes above.
         if spec.path.matches('/').count() > 1 {
             let _ = fs::write(dir.with_file_name("cgroup.clone_children"), "1");
         }

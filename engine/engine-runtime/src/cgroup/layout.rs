@@ -40,7 +40,7 @@ impl Layout {
                 _ => {}
             }
         }
-        // A named hierarchy alone limits nothing: that is v2 with a leftover.
+        // Named v1 hierarchies enforce no limits. If there are no other v1 hierarchies, treat the host as cgroup v2.
         if layout.v1.iter().all(|hierarchy| hierarchy.controllers[0].starts_with("name="))
             && layout.unified.is_some()
         {

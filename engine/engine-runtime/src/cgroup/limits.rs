@@ -32,7 +32,7 @@ pub(super) fn apply(spec: &Cgroup, resources: &Resources) -> std::result::Result
 
 fn memory(dir: PathBuf, v2: bool, resources: &Resources) -> Result<()> {
     let limit = positive(resources.memory).map(u64::cast_signed);
-    // Docker counts memory and swap together, v2 swap alone.
+    // Docker's limit covers memory plus swap, whereas cgroup v2 limits swap alone.
     let swap = match resources.memory_swap {
         Some(both) if v2 && both != -1 => limit.map(|limit| (both - limit).max(0)),
         both => both,
@@ -41,7 +41,8 @@ fn memory(dir: PathBuf, v2: bool, resources: &Resources) -> Result<()> {
     let swap = if swap.is_some() && dir.join(swap_file).exists() { swap } else { None };
     let controller = MemController::new(dir, v2);
     let set_limit = || limit.map_or(Ok(()), |bytes| controller.set_limit(bytes));
-    // On v1 a limit above the old one for memory and swap fails until that is raised.
+    // On v1, the memory limit cannot exceed the combined limit for memory and swap, so retry after setting the combined
+    // limit.
     let first_attempt = set_limit();
     swap.map_or(Ok(()), |bytes| controller.set_memswap_limit(bytes))?;
     first_attempt.or_else(|_| set_limit())?;

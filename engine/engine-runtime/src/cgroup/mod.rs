@@ -209,7 +209,8 @@ impl CgroupSet {
         if let Some(dir) = v1_dir(&self.spec, "freezer") {
             return matches!(FreezerController::new(dir.clone(), false).state(), Ok(FreezerState::Frozen));
         }
-        // On v2 cgroups-rs reports what was requested, not whether it is done.
+        // On v2, cgroups-rs reports only the requested state, so read `cgroup.events` to see whether freezing has
+        // finished.
         let Some(dir) = &self.spec.v2 else { return false };
         std::fs::read_to_string(dir.join("cgroup.events"))
             .is_ok_and(|text| text.lines().any(|line| line == "frozen 1"))

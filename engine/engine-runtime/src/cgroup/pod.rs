@@ -17,7 +17,8 @@ impl CgroupSet {
         if !self.write_if_present(&name, &value)? && bytes > 0 {
             return Err(unsupported(&name, NO_FILE));
         }
-        // Where the kernel counts reservations, a program fails at mmap instead of dying of SIGBUS later.
+        // Limit reservations too if the kernel supports it, so that a program fails at `mmap` instead of dying of
+        // SIGBUS later.
         self.write_if_present(&format!("hugetlb.{page_size}.rsvd.{suffix}"), &value).map(drop)
     }
 
@@ -26,7 +27,7 @@ impl CgroupSet {
         if self.is_v1() {
             return Err(unsupported(name, "it needs cgroup v2, and this host has v1"));
         }
-        // A kernel without swap needs no order not to swap.
+        // A kernel without swap support lacks this file, but already satisfies a swap limit of 0.
         let is_met = name == "memory.swap.max" && value == "0";
         if self.write_if_present(name, value)? || is_met { Ok(()) } else { Err(unsupported(name, NO_FILE)) }
     }

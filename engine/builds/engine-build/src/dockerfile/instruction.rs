@@ -243,7 +243,8 @@ impl Parser<'_> {
         let add = self.name == "ADD";
         let chown = self.value(flags, "chown")?;
         let from = if add { String::new() } else { self.value(flags, "from")? };
-        // The classic copy replaces what is in its way anyway.
+        // The value of `--link` is ignored, because the classic builder's copy already replaces whatever is at the
+        // destination.
         self.switch(flags, "link")?;
         let buildkit_flag = self.buildkit_copy_flag(flags, add)?;
         let mut sources = words::list(self.rest).map_err(ParseError::whole)?;

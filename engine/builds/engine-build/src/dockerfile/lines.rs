@@ -132,7 +132,7 @@ fn without_comment(line: &str) -> &str {
 fn continued(line: &str, escape: char) -> (String, bool) {
     let trimmed = line.trim_end_matches([' ', '\t', '\r']);
     match trimmed.strip_suffix(escape) {
-        // Two are an escape that stands for itself.
+        // A doubled escape character is a literal, and does not continue the line.
         Some(rest) if !rest.ends_with(escape) => (rest.to_owned(), true),
         _ => (line.trim_end_matches('\r').to_owned(), false),
     }

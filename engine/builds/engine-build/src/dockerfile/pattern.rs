@@ -18,7 +18,7 @@ impl Pattern {
             match c {
                 '*' => expression.push_str(".*"),
                 '?' => expression.push('.'),
-                // Those end the parts of a substitution, so that only an escape brings them here.
+                // `}` and `/` delimit the parts of a substitution, so a pattern must escape them. Drop the backslash.
                 '\\' if matches!(chars.peek(), Some('}' | '/')) => {}
                 '\\' => match chars.next() {
                     Some(c @ ('*' | '?' | '\\')) => expression.push_str(&regex::escape(&c.to_string())),

@@ -74,7 +74,8 @@ impl Walk<'_> {
     /// Computes the digest of an entry. `path` is relative to the root, and `filtered` is the path that `--exclude` is
     /// matched against.
     fn entry(&mut self, entry: &Entry<'_>, path: &Path, filtered: &Path) -> io::Result<Digest> {
-        // A directory of which a part is left out has no digest that holds for others.
+        // With `--exclude`, a directory's digest is valid only for this selection, so it cannot be shared through the
+        // cache.
         let is_whole = self.selected.exclude.is_empty() || entry.kind() != FileType::Directory;
         if let Some(digest) = self.remembered(path)
             && is_whole
@@ -82,7 +83,7 @@ impl Walk<'_> {
             return Ok(digest);
         }
         let mut hasher = Hasher::new();
-        // The root's own mode is never copied, and differs by how the tree came here.
+        // Skip the root's metadata. Its mode is never copied, and depends on how the tree was transferred.
         if !path.as_os_str().is_empty() {
             hash_metadata(&entry.stat, &mut hasher);
         }

@@ -105,7 +105,8 @@ impl<'a> Copier<'a> {
         } else if self.destination.ends_with('/') || dirfd::open_directory_in(self.root, &target).is_ok() {
             target.push(filtered);
             if self.rules == Rules::Classic {
-                // It writes through a link of that name, which BuildKit replaces.
+                // If the target is a symbolic link, the classic builder writes through the link, whereas BuildKit
+                // replaces it.
                 target = resolve(self.root, &target)?;
             }
         }
@@ -194,7 +195,7 @@ impl<'a> Copier<'a> {
                 let link = rustix::fs::readlinkat(source.parent, source.name, Vec::new())?;
                 replacing(into, name, || rustix::fs::symlinkat(link.as_c_str(), into, name))?;
             }
-            // A socket means nothing without its process, and a whiteout is no file.
+            // Skip sockets, which are useless without their process, and whiteouts, which only mark deleted files.
             FileType::Socket => return Ok(()),
             _ if dirfd::is_whiteout(stat) => return Ok(()),
             kind => {
@@ -241,7 +242,8 @@ impl<'a> Copier<'a> {
     /// ACL changes the mode.
     fn set_metadata(&self, file: BorrowedFd<'_>, from: BorrowedFd<'_>, source: &Stat) -> io::Result<()> {
         let (uid, gid) = self.owner_of(source);
-        // Each change goes through the file system's journal, which costs more than this look.
+        // Avoid needless changes. Each change goes through the file system's journal, which costs more than this
+        // `fstat`.
         let now = rustix::fs::fstat(file)?;
         let changes_owner = (now.st_uid, now.st_gid) != (uid, gid);
         if changes_owner {

@@ -132,7 +132,7 @@ impl Scratch {
 
 impl Drop for Scratch {
     fn drop(&mut self) {
-        // An empty one needs no thread.
+        // Remove an empty directory directly, to avoid the background thread that `discard` uses.
         if std::fs::remove_dir(&self.path).is_err_and(|error| error.kind() != io::ErrorKind::NotFound) {
             self.store.discard(&self.path);
         }

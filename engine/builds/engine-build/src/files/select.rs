@@ -116,7 +116,7 @@ fn find_below(
     };
     let mut matches: Vec<Match> = Vec::new();
     for name in names {
-        // A directory brings all that is below it.
+        // Skip paths below a matched directory, because that match already includes them.
         if matches.last().is_some_and(|last| name.starts_with(&last.name)) {
             continue;
         }
@@ -165,7 +165,7 @@ impl Glob<'_> {
             if !matches.ok_or_else(|| io::Error::other(format!("syntax error in pattern {part:?}")))? {
                 continue;
             }
-            // A wildcard does not lead through a link.
+            // Do not descend into a symbolic link that a wildcard matched.
             let is_directory =
                 || Entry::of(directory.as_fd(), &name).is_ok_and(|it| it.kind() == FileType::Directory);
             if rest.is_empty() || !copy::has_wildcards(part) || is_directory() {

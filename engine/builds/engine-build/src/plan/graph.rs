@@ -29,7 +29,8 @@ pub(crate) fn plan(document: &Document, settings: &Settings<'_>) -> Result<Plan,
         missing: BTreeMap::new(),
     };
     let done = planner.plan_target();
-    // An error may come from a variable that a missing image defines.
+    // Report missing images before errors, because an error may be caused by a variable that a missing image would
+    // define.
     if !planner.missing.is_empty() {
         return Err(Unplanned::NeedsImages(planner.missing));
     }

@@ -236,7 +236,7 @@ impl Selection {
     /// The path to request from a client; empty for everything.
     pub(crate) fn requested(&self) -> String {
         let whole = format!("{}/{}", self.pivot.as_deref().unwrap_or_default(), self.path);
-        // Clients do not know `**` here.
+        // Clients do not support `**` in a requested path, so request the directory above the first `**`.
         let parts: Vec<&str> = whole.split('/').take_while(|part| !part.contains("**")).collect();
         relative(&parts.join("/"))
     }

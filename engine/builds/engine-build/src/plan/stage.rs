@@ -139,7 +139,7 @@ impl State {
                 let history = configure()?;
                 return Ok(self.create_workdir(history).map(|op| (op, Vec::new())));
             }
-            // It has no line in the history.
+            // `ONBUILD` adds no entry to the image's history.
             Command::OnBuild(_) => return configure().map(|_| None),
             Command::From { .. } => return Err("FROM isn't allowed as an ONBUILD trigger".into()),
             Command::Arg(arguments) => self.arg(arguments, escape, globals, options)?,
@@ -176,7 +176,7 @@ impl State {
         options: &BuildOptions,
     ) -> Result<(Op, Vec<String>), String> {
         let given = |name: &str| options.build_args.get(name).and_then(Option::as_deref);
-        // Either spelling sets both.
+        // A proxy argument in either upper or lower case sets the variable in both spellings.
         let proxy = |name: &&str| {
             let value = given(&name.to_lowercase()).or_else(|| given(&name.to_uppercase()))?;
             expander.value(name).is_none().then(|| format!("{name}={value}"))

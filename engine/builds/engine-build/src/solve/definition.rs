@@ -53,7 +53,7 @@ impl SourceFile {
             translate::check_frontend(frontend)
                 .map_err(|message| self.error(message, Some(&(line..=line))))?;
         }
-        // An open here-document comes first: its lines were read as instructions.
+        // Check for an unterminated here-document first, because the parser would read its lines as instructions.
         if let Some(lines) = lines::unterminated(&self.text) {
             return Err(self.error("unterminated heredoc".into(), Some(&lines)));
         }

@@ -47,7 +47,7 @@ pub(super) async fn resolve(
     let shown = Reference::parse(name)
         .map_or_else(|_| name.clone(), |reference| reference.with_default_tag().canonical());
     let running = Running::start(progress, format!("{label} load metadata for {shown}"));
-    // Until the snapshot holds the layers.
+    // The lease protects the image until the snapshot holds its layers.
     let images = runner.store().lease();
     let found =
         find(runner, &images, Purpose::Base, name, &image.platform, request.options.pull, &running).await;
@@ -83,7 +83,8 @@ async fn find(
     let wanted = platform.clone().unwrap_or_else(Platform::best_here);
     let usable = if pull { None } else { local.clone() };
     let usable = usable.and_then(|image| images.for_platform(image, &wanted));
-    // A 32-bit image serves a named 64-bit platform only if the registry has none better.
+    // If a 64-bit platform was requested explicitly, a local 32-bit image is used only if no better image can be
+    // pulled.
     let is_meant =
         |image: &&Arc<Image>| platform.is_none() || image.config.architecture == wanted.architecture;
     if let Some(image) = usable.as_ref().filter(is_meant) {
@@ -99,7 +100,7 @@ async fn find(
         images.image(&id).ok_or_else(|| "the image has been removed".to_owned())
     };
     match (pulled.await, local) {
-        // An image that was built here for another platform is all there is by this name.
+        // The pull failed, so use the only image of this name, such as one that was built locally for another platform.
         (Err(_), Some(image)) if !pull && platform.is_none() => Ok(image),
         (pulled, _) => pulled.or_else(|error| usable.ok_or(error)),
     }
@@ -134,7 +135,7 @@ pub(super) async fn import(runner: &Runner, progress: &ProgressSink) -> Vec<(Dig
             find(runner, &images, Purpose::Cache, name, &options.platform, options.pull, &running).await;
         let image = running.finish(found).ok()?;
         let cache: InlineCache = serde_json::from_slice(&image.raw).ok()?;
-        // An image may only offer its own layers.
+        // Ignore cache entries that refer to layers outside this image.
         let layers = image.config.rootfs.diff_ids.clone();
         Some(cache.steps.into_iter().filter(|(_, step)| layers.contains(&step.layer)).collect::<Vec<_>>())
     };

@@ -155,7 +155,8 @@ impl Job<'_> {
 
     async fn build_when_needed(&self, index: usize) -> Result<(), SolveError> {
         self.stages[index].needed.notified().await;
-        // The stages that it reads from are built meanwhile, unless an imported step may spare that.
+        // Start building the stages that this stage's steps read from. Skip steps with an imported cache entry, which
+        // may make those stages unnecessary.
         for (number, step) in self.plan.stages[index].steps.iter().enumerate() {
             if reads_stages(step).next().is_some() && self.imports(index, number).await?.is_empty() {
                 reads_stages(step).for_each(|other| self.stages[other].needed.notify_one());
@@ -217,7 +218,8 @@ impl Job<'_> {
         }
         let key = step.op.key(&parent.key, &digests);
 
-        // Builds that share a step wait for the first. Even without the cache, what was made since this build began counts.
+        // If several builds share a step, the first runs it while the others wait. Even a build that ignores the cache
+        // reuses results that were created after it began.
         let _only_one = cache.lock(key).await;
         let oldest =
             if ignores_cache { runner.started } else { imported.as_ref().map_or(0, |it| it.created) };

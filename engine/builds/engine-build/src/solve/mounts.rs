@@ -264,7 +264,8 @@ fn part_of_cache(cache: PathBuf, subdirectory: &str, mount_point: &Path) -> io::
     let stat = rustix::fs::fstat(&root)?;
     let owner = Some((stat.st_uid, stat.st_gid));
     let part = dirfd::make_directories_in(root.as_fd(), subdirectory.as_ref(), stat.st_mode & 0o7777, owner)?;
-    // By its descriptor, since another step may replace the directory with a link at any time.
+    // Mount the directory by its descriptor, because another step may replace the directory with a symbolic link at any
+    // time.
     fs::create_dir(mount_point)?;
     rustix::mount::mount_bind(format!("/proc/self/fd/{}", part.as_raw_fd()), mount_point)?;
     Ok(mount_point.to_owned())
@@ -330,7 +331,7 @@ impl Drop for Tmpfs {
 
 /// Unmounts a step's tmpfs and everything mounted below it.
 pub(super) fn remove_tmpfs(mount_point: &Path) {
-    // If it is not mounted, the directory is all there is.
+    // The tmpfs may not be mounted, in which case only the directory needs removing.
     let _ = rustix::mount::unmount(mount_point, UnmountFlags::DETACH);
     if let Err(error) = fs::remove_dir(mount_point) {
         tracing::warn!(directory = %mount_point.display(), %error, "could not remove the mounts of a build step");

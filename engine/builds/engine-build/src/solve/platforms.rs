@@ -15,7 +15,8 @@ pub(super) async fn solve(
     client: &Arc<dyn Client>,
     progress: &ProgressSink,
 ) -> Result<Solved, SolveError> {
-    // All runners begin before any step, so that without the cache they still share steps.
+    // Create all runners before any step runs. With `--no-cache`, a runner reuses only results newer than itself, so
+    // this order lets the platforms share steps.
     let mut jobs = Vec::new();
     let repositories = Arc::default();
     for platform in in_order(&request.platforms, &Platform::best_here())? {

@@ -129,7 +129,7 @@ impl Runner {
                 Tree::Directory(directory) => compute(directory.checksums()),
                 Tree::Layers(snapshot) => {
                     let id = digest_of(&(snapshot.diff_ids(), &selection));
-                    // The layers' own digests cover a whole root.
+                    // If the whole root is selected, the layers' digests already identify its content.
                     if selection.requested().is_empty() && selection.pivot.is_none() {
                         return Ok(id);
                     }
@@ -267,7 +267,7 @@ impl Runner {
         let mut env = run.env.clone();
         env.extend(run.proxy_env.iter().cloned().chain(mounts.agent_variable(run)));
         if !env.iter().any(|pair| pair.starts_with("HOSTNAME=")) {
-            // A name alone removes the engine's default.
+            // A variable name without `=` unsets the engine's default value.
             env.push("HOSTNAME".into());
         }
         let config = RunConfig {
@@ -286,7 +286,7 @@ impl Runner {
         };
         let solver = self.solver.clone();
         let command = run.args.join(" ");
-        // A task of its own, which outlives a cancelled build until the container is gone.
+        // Run in a separate task, which continues after the build is cancelled until the container is gone.
         let task = tokio::spawn(async move {
             let store = solver.store().clone();
             let failed = |error: io::Error| format!("could not create the step's directories: {error}");

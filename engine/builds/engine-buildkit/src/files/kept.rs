@@ -266,7 +266,7 @@ impl Drop for Lease {
 
 fn delete_in_background<T: Send + 'static>(trees: Vec<T>) {
     if !trees.is_empty() {
-        // Without a thread they are dropped here.
+        // If the thread cannot be spawned, the trees are dropped on the current thread.
         let _ = std::thread::Builder::new().name("contexts".into()).spawn(move || drop(trees));
     }
 }

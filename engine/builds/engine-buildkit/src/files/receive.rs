@@ -86,7 +86,8 @@ impl<'a> Transfer<'a> {
                      list what the build does not need in .dockerignore",
                 ));
             }
-            // Others describe the client's system, or would be instructions to overlayfs.
+            // Drop all other extended attributes, which either describe the client's system or would be interpreted by
+            // overlayfs.
             entry.xattrs.retain(|name, _| {
                 name == "security.capability"
                     || name.starts_with("user.") && !name.starts_with("user.overlay.")
@@ -109,7 +110,8 @@ impl<'a> Transfer<'a> {
             grpc::frame(&Packet { kind: REQUEST, id: position as u32, ..Packet::default() }, &mut requests);
         }
         let sender = self.sender.clone();
-        // The client stops reading requests while its answers are not read.
+        // Read responses while sending the requests, because the client stops reading requests when its responses back
+        // up.
         let pass_on = async {
             let mut unfinished = wanted.len();
             while unfinished > 0 {

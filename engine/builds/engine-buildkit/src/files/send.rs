@@ -53,7 +53,7 @@ pub(crate) async fn send_trees(
         loop {
             let packet: Packet = receiver.expect().await?;
             match packet.kind {
-                // If the worker has failed, its error is reported.
+                // Sending fails if the worker has failed. The worker's error is reported below.
                 REQUEST => drop(requests.send(packet.id)),
                 FINISH => return Ok(()),
                 ERROR => {

@@ -32,7 +32,7 @@ pub(super) struct Tree {
 impl Tree {
     pub(super) fn create(path: PathBuf) -> io::Result<Tree> {
         if let Some(parent) = path.parent() {
-            // Contexts may have device nodes and setuid programs.
+            // The directory is private because contexts may contain device nodes and setuid programs.
             std::fs::DirBuilder::new().recursive(true).mode(0o700).create(parent)?;
         }
         std::fs::create_dir(&path)?;
@@ -122,7 +122,8 @@ fn write_contents(
         }
         set_attributes(file, entry).map_err(at(entry))?;
         if *written != entry.size {
-            // It changed after it was listed, so no later listing may match it.
+            // The file changed after it was listed. Give it an impossible time, so that no later listing matches this
+            // entry.
             entry.size = *written;
             entry.modified = i64::MIN;
         }

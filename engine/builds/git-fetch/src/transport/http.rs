@@ -60,7 +60,7 @@ fn moved_to(response: &Response) -> io::Result<Url> {
     let location = response.headers().get(LOCATION).and_then(|value| value.to_str().ok());
     let mut url = response.url().join(location.unwrap_or_default()).map_err(with_causes)?;
     let is_downgrade = url.scheme() != "https" && url.scheme() != response.url().scheme();
-    // Clouds serve a machine's own credentials there.
+    // Cloud metadata services expose a machine's credentials at link-local addresses.
     let is_link_local = matches!(url.host(), Some(url::Host::Ipv4(address)) if address.is_link_local());
     if is_downgrade || is_link_local {
         return Err(io::Error::other(format!(
@@ -124,7 +124,7 @@ impl<'a> Http<'a> {
 
     fn request(&self, method: Method, path: &str) -> RequestBuilder {
         let request = self.client.request(method, format!("{}/{path}", self.base));
-        // Some servers speak git's protocol only to an agent of this name.
+        // Some servers speak git's protocol only if the user agent identifies itself as git.
         let request = request.header(USER_AGENT, "git/2.0 (rmachine)").header("Git-Protocol", "version=2");
         match &self.authorization {
             Some(value) => request.header(AUTHORIZATION, value),

@@ -55,7 +55,7 @@ fn handshake(session: &Session<'_>, host: &str, port: u16) -> io::Result<Handle<
         .map_err(|error| io::Error::other(format!("could not read {KNOWN_HOSTS}: {error}")))?;
     let known: Vec<PublicKey> = known.into_iter().map(|(_, key)| key).collect();
     let mut config = client::Config::default();
-    // A server has keys of several types, and the list may have only one.
+    // Prefer the key types in `known_hosts`, which may list only one of the server's keys.
     let is_listed =
         |kind: &Algorithm| known.iter().any(|key| discriminant(&key.algorithm()) == discriminant(kind));
     config.preferred.key.to_mut().sort_by_key(|kind| !is_listed(kind));

@@ -74,7 +74,7 @@ impl Cache {
         trees: &[Tree],
         not_before: u64,
     ) -> Result<Vec<(usize, CacheMount)>, String> {
-        // In the order of their keys, so that two steps never wait for each other.
+        // Acquire the mounts in key order, so that two steps cannot deadlock.
         let mut wanted: BTreeMap<Digest, Wanted> = BTreeMap::new();
         for (position, mount) in mounts.iter().enumerate() {
             let MountKind::Cache { id, sharing, access, seed, .. } = &mount.kind else { continue };
@@ -141,7 +141,8 @@ impl Cache {
                 let lease = record.usage.begin(&directory.join(RECORD), now());
                 return Ok((directory, lease));
             }
-            // Filling it may take long; another step may be faster.
+            // Release the lock, because filling the directory may be slow. Another step may create the same cache mount
+            // meanwhile.
             drop(records);
             made = Some(self.new_mount(wanted)?);
         }

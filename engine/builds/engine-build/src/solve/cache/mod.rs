@@ -147,7 +147,7 @@ impl Cache {
         self.store.pin_layer(&result.layer).map_err(|error| error.report())?;
         let written = write_record(&path, &record);
         let lease = record.usage.begin(&path, used);
-        // Also if it is not on the disk: that way the layer is unpinned in time.
+        // Keep the record in memory even if the write failed, so that its layer is eventually unpinned.
         if let Some(old) = records.steps.insert(key, record) {
             self.unpin_unused(&records, [old.layer]);
         }
@@ -186,7 +186,8 @@ impl Cache {
             for name in super::mounts::ENGINE_FILES {
                 fs::File::options().create(true).append(true).open(root.join(name))?;
             }
-            // Release 0.3.0 mounted on it. Steps would take it for the image's.
+            // Release 0.3.0 created this file as a mount point. Remove it, or steps would mistake it for a file of the
+            // image.
             match fs::remove_file(root.join("etc/hostname")) {
                 Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
                 _ => {}
@@ -243,7 +244,7 @@ impl Cache {
         let ids: HashSet<&str> = chosen.iter().map(|record| record.id.as_str()).collect();
         let mut layers = Vec::new();
         for (key, record) in records.steps.extract_if(|key, _| ids.contains(short_id(key).as_str())) {
-            // A file that stays is dropped at the next start, when its layer is missing.
+            // If the removal fails, the engine's next start drops the record once its layer is missing.
             let _ = fs::remove_file(self.step_file(&key));
             layers.push(record.layer);
         }
@@ -282,7 +283,8 @@ impl Cache {
     }
 
     fn read(&self) -> Records {
-        // Cache mounts may hold setuid programs. If this fails, so will the first write, which reports it.
+        // The directory is private because cache mounts may hold setuid programs. If it cannot be created, the first
+        // write reports the error.
         let _ =
             std::os::unix::fs::DirBuilderExt::mode(&mut fs::DirBuilder::new(), 0o700).create(&self.directory);
         let mut records = Records { mounts: self.read_mounts(), ..Records::default() };
@@ -310,7 +312,7 @@ impl Usage {
     fn begin(&mut self, file: &Path, time: u64) -> Lease {
         self.last = self.last.max(time);
         self.count += 1;
-        // Without it the record is only collected earlier.
+        // A failure only means that the record may be garbage-collected earlier.
         let _ = fs::File::open(file).and_then(|file| file.set_modified(system_time(self.last)));
         self.users.clone()
     }
@@ -367,7 +369,7 @@ fn read_record<T: serde::de::DeserializeOwned>(path: &Path) -> Option<(T, Usage)
 }
 
 fn write_record(path: &Path, record: &impl Serialize) -> io::Result<()> {
-    // Some file systems flush a file that is truncated and written again.
+    // Remove the old file first, because some file systems flush a file to disk when it is truncated and rewritten.
     if fs::remove_file(path).is_err() {
         fs::create_dir_all(path.parent().unwrap_or(path))?;
     }
