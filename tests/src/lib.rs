@@ -429,7 +429,7 @@ impl Cluster {
     /// Whether `rmachine status` finds nothing wrong with the cluster.
     #[must_use]
     pub fn is_healthy(&self) -> bool {
-        // A failing test shows why not.
+        // Print the error, so that a failing test shows why the cluster is unhealthy.
         self.here
             .rmachine(&["status", "--cluster", self.name])
             .inspect_err(|error| eprintln!("{error:#}"))

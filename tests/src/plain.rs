@@ -100,7 +100,7 @@ impl Plain {
     /// # Errors
     /// The simulation cannot be set up.
     pub fn in_cloud(mut self, maker: &str, web: &Web) -> Result<Self> {
-        // QEMU starts one for each connection.
+        // QEMU runs this relay script once for each connection.
         let relay = self.path("metadata");
         let script = format!(
             "#!/bin/bash\nexec 2>/dev/null 3<>/dev/tcp/127.0.0.1/{} 4<&0\ncat <&4 >&3 & asks=$!\ncat <&3\nkill $asks\n",
@@ -230,9 +230,10 @@ impl Running<'_> {
     /// # Errors
     /// QEMU is gone.
     pub fn type_in(&mut self, text: &str) -> Result<()> {
-        // One connection for all: QEMU forgets what the machine has not read yet when it is closed, and the
-        // machine reads sixteen bytes at a time. What the machine says has to be read as well: it waits
-        // once the connection is full, and what stands there is in the console's file anyway.
+        // All calls share one connection. When a connection closes, QEMU discards the input that the machine has not
+        // read yet, and the machine reads only sixteen bytes at a time. The machine's output must be drained, or the
+        // machine would block once the connection's buffer is full. The output can be discarded, because the console's
+        // file has it too.
         if self.typist.is_none() {
             let typist = UnixStream::connect(&self.keyboard)?;
             let mut shown = typist.try_clone()?;

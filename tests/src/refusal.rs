@@ -46,7 +46,7 @@ pub fn refusal(name: &str, config: &str) -> Result<Refusal> {
     let kept = here.store().join("failed/worker1.serial.log");
     let console = match std::fs::read(&kept) {
         Ok(log) => sentence(&String::from_utf8_lossy(&log).replace('\r', ""))?,
-        // It was refused before there was a machine.
+        // There is no log, because the config was refused before a machine was started.
         Err(_) => Plain::new()?.config(config)?.start()?.failure()?,
     };
     Ok(Refusal { create: ran.stderr, console })

@@ -49,7 +49,7 @@ impl User {
         let clients = reachable(docker.canonicalize()?.parent().context("a directory")?, dir)?;
         symlink(clients.join("docker"), user.home.join(".local/bin/docker"))?;
         symlink(clients.join("cli-plugins"), user.home.join(".docker/cli-plugins"))?;
-        // The user may not get to where PATH has it.
+        // The user may have no access to the directory of PATH that holds this QEMU.
         if installed(CURRENT_QEMU).is_some() {
             user.use_qemu(CURRENT_QEMU)?;
         }

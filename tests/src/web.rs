@@ -53,7 +53,7 @@ impl Web {
                 if stopped.load(Ordering::Relaxed) {
                     return;
                 }
-                // A client that went away in the middle is its own affair.
+                // Ignore errors, such as a client that disconnects in the middle of a request.
                 let _ = answer(&stream, &pages, &locations);
             }
         });
@@ -76,7 +76,7 @@ impl Web {
 impl Drop for Web {
     fn drop(&mut self) {
         self.stop.store(true, Ordering::Relaxed);
-        // It looks at the flag with the next connection.
+        // Connect once to wake the server thread, which checks the flag after each new connection.
         let _ = TcpStream::connect((Ipv4Addr::LOCALHOST, self.port));
         if let Some(thread) = self.thread.take() {
             let _ = thread.join();

@@ -25,7 +25,7 @@ pub(crate) const CHECKED: &[&str] = &[
 
 /// The unit tests that qemu-user cannot run, each identified by a substring of its name.
 const NEED_A_KERNEL: &[&str] = &[
-    // qemu-user does not pass `bpf` on.
+    // qemu-user does not pass the `bpf` system call to the kernel.
     "bpf::tests::the_kernel_accepts",
     // It makes up /proc/self/stat, with most fields zero.
     "tests::a_process_knows_itself",
@@ -35,7 +35,7 @@ const NEED_A_KERNEL: &[&str] = &[
 pub(crate) fn check() -> Result<()> {
     let flags = cross::prepare_check(ARCH)?;
     let mut check = cargo::cargo(["check", "--quiet", "--target", ARCH.rust_target(), "--target-dir"]);
-    // A directory of its own, so that it waits for no other build's lock.
+    // Use a separate target directory, so that the check does not wait for another build's lock.
     check.arg(cargo::target_dir().join("check-arm64"));
     for directory in CHECKED {
         check.args(["--package", directory.rsplit('/').next().unwrap_or_default()]);
@@ -63,7 +63,7 @@ pub(crate) fn nextest(verb: &str) -> Result<Command> {
         tests.args(["--package", &package.name]);
     }
     if let Some(emulator) = programs::emulator(ARCH) {
-        // Debian 12's lacks `openat2`, through which the engine opens every path of a container.
+        // Debian 12's qemu-user lacks `openat2`, through which the engine opens every path of a container.
         let emulator =
             current_docker::debian13("debian13-qemu", &["qemu-user"], &format!("usr/bin/{emulator}"))?;
         tests.env("CARGO_TARGET_AARCH64_UNKNOWN_LINUX_GNU_RUNNER", emulator);

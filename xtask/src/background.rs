@@ -28,7 +28,7 @@ impl Background {
     pub(crate) fn start(task: &'static str) -> Result<Self> {
         let log = cargo::target_dir().join(task).with_extension("log");
         let file = File::create(&log).with_context(|| format!("could not create {}", log.display()))?;
-        // This program, even if cargo has built another one in its place meanwhile.
+        // This path refers to the running executable, even if cargo has since replaced the file.
         let own = format!("/proc/{}/exe", std::process::id());
         let (reader, writer) = std::io::pipe()?;
         let mut command = Command::new("setsid");

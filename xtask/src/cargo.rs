@@ -20,7 +20,8 @@ pub(crate) fn target_dir() -> PathBuf {
 pub(crate) fn cargo<I: AsRef<OsStr>>(args: impl IntoIterator<Item = I>) -> Command {
     let mut command = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
     command.args(args).current_dir(root());
-    // What cargo told xtask about itself is not for build scripts: ring's would run again, and all above it be rebuilt.
+    // Remove the variables that cargo set to describe xtask. They would make ring's build script run again, and every
+    // crate that depends on ring would be rebuilt.
     for (name, _) in std::env::vars_os() {
         if ["CARGO_PKG_", "CARGO_MANIFEST_"].iter().any(|prefix| name.to_string_lossy().starts_with(prefix)) {
             command.env_remove(name);

@@ -185,7 +185,7 @@ fn stages(args: &Args, runner: &mut Runner) -> Result<()> {
             return Ok(());
         }
     }
-    // Fetching the references mostly waits for servers.
+    // Fetch the reference programs during the build, because fetching mostly waits for servers.
     let (suite, arm64) = std::thread::scope(|scope| {
         let references = scope.spawn(|| {
             setup::references()?;

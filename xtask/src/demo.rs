@@ -78,7 +78,7 @@ impl Demo {
         let store = cargo::target_dir().join("demo");
         std::fs::create_dir_all(&store).with_context(|| format!("could not make {}", store.display()))?;
         let demo = Self { store, busybox, timeout_seconds };
-        // What an interrupted demo left behind.
+        // Remove anything that an interrupted demo left behind.
         demo.remove()?;
         Ok(demo)
     }
@@ -116,7 +116,7 @@ impl Demo {
         progress.stage("a stack: three web replicas and a cache", || self.deploy_stack())?;
         progress.stage("one machine killed: its unit and its tasks move", || {
             let client = self.start_client()?;
-            // A member that answers late would count as missing from the majority.
+            // `-f` skips the majority check, which would count a slow member as missing.
             self.rmachine(&["kill", "-f", MACHINES[2]])?;
             let began = Instant::now();
             self.eventually("its instance runs elsewhere", || {
@@ -191,7 +191,7 @@ impl Demo {
     fn running(&self) -> Result<Vec<String>> {
         let mut command = self.status();
         command.args(["--format", "json"]);
-        // It ends with 1 while anything is wrong, and tells all the same.
+        // Ignore the exit code: `status` exits with 1 while anything is wrong, but still prints its report.
         let output = command.stderr(Stdio::null()).output().context("no rmachine")?;
         let seen: serde_json::Value = serde_json::from_slice(&output.stdout).context("no status")?;
         let machines = seen["Machines"].as_array().cloned().unwrap_or_default();
@@ -231,7 +231,7 @@ impl Demo {
             if began.elapsed().as_secs() >= self.timeout_seconds {
                 bail!("not within {} s: {what}", self.timeout_seconds);
             }
-            // Each check takes CPU time from the machines, so slow ones are checked less often.
+            // Each check takes CPU time from the machines, so check less often as the wait grows longer.
             std::thread::sleep((began.elapsed() / 20).max(Duration::from_millis(250)));
         }
         Ok(())

@@ -28,7 +28,7 @@ pub(crate) fn run(args: &Args) -> Result<()> {
     if cargo::output(&mut cargo::cargo(["fuzz", "--version"])).is_err() {
         cargo::run(&mut cargo::cargo(["install", "--locked", "--quiet", "cargo-fuzz"]))?;
     }
-    // The versions that the product is built with.
+    // Use the same dependency versions as the product.
     fs::copy(cargo::root().join("Cargo.lock"), source.join("Cargo.lock"))
         .context("could not copy Cargo.lock")?;
     // Sanitizers need a nightly compiler, and the parsers have no unsafe code.

@@ -89,7 +89,8 @@ pub(crate) fn build_also(args: &Args, also: &[&str], progress: &mut Progress) ->
     })?;
     let release = progress.stage("release", || {
         let mut options = Options::for_workspace(&cargo::root(), &cargo::target_dir(), flavor, built);
-        // A quick one goes beside this computer's quick `rmachine`, where no other one takes it for a release.
+        // A quick image goes beside this computer's quick build of `rmachine`, so that other builds of `rmachine` do
+        // not mistake it for a release.
         let parent = if args.quick { programs_dir(Arch::NATIVE, profile) } else { cargo::target_dir() };
         options.output = parent.join("image").join(arch.release_directory(flavor));
         images::build_with(&options, arch, series, profile, &report).context("could not assemble the release")

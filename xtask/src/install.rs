@@ -75,7 +75,7 @@ fn copy(programs: &Path, built: &[(Flavor, PathBuf)], prefix: &Path) -> Result<(
         release::install_file(&programs.join(name), &staging.path().join("new"), 0o755)?;
         staged.push((staging, prefix.join(dir).join(name)));
     }
-    // An earlier image goes even if none replaces it, since it does not match the new program.
+    // An earlier image is removed even if no new image replaces it, since it does not match the new program.
     for flavor in [Flavor::Vm, Flavor::Metal] {
         let installed = prefix.join(IMAGES).join(Arch::NATIVE.release_directory(flavor));
         let new = images.path().join(flavor.name());

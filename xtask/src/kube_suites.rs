@@ -73,7 +73,7 @@ pub(crate) fn install_postgresql() -> Result<()> {
 fn provide(directory: &str, program: &str, fill: impl FnOnce(&Path) -> Result<()>) -> Result<()> {
     let dir = setup::references_dir().join(directory);
     if !dir.join(program).exists() {
-        // What an interrupted run has left, if anything.
+        // Remove anything that an interrupted run left behind.
         let _ = fs::remove_dir_all(&dir);
         fs::create_dir_all(&dir).with_context(|| format!("could not create {}", dir.display()))?;
         fill(&dir)?;
@@ -84,7 +84,7 @@ fn provide(directory: &str, program: &str, fill: impl FnOnce(&Path) -> Result<()
 /// Links a reference program into `PATH`.
 fn link(name: &str, file: &Path) -> Result<()> {
     let link = setup::references_dir().join("usr/bin").join(name);
-    // It may lead to another version.
+    // An existing link may point to another version.
     let _ = fs::remove_file(&link);
     symlink(Path::new("../..").join(file), &link)
         .with_context(|| format!("could not create {}", link.display()))

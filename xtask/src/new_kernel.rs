@@ -49,12 +49,13 @@ pub(crate) fn run(args: &Args) -> Result<()> {
     let manifest = rebuild.manifest();
     let version = &manifest.version;
     let name = manifest.arch_name().parse::<Arch>()?.release_directory(manifest.flavor);
-    // This comes first, so that it also adds what an earlier run could not fetch.
+    // Add the source packages before the early return below, so that packages which an earlier run could not fetch are
+    // added too.
     if let Some(source) = &args.publish {
         let notices = std::slice::from_ref(rebuild.notices());
         args.sources.add_packages(notices, &image::package_cache(), &source.join(sources::DIR))?;
     }
-    // The files of a withdrawn release stay, so it is not offered again.
+    // A withdrawn release keeps its files, so this check also prevents it from being published again.
     if let Some(source) = &args.publish
         && source.join(version).join(&name).join(MANIFEST_FILE).exists()
     {

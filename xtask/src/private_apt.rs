@@ -18,7 +18,7 @@ pub(crate) fn unpack(dir: &Path, suites: &[&str], words: &[&str]) -> Result<()> 
     let mirrors = cargo::output(mirrors.args(["indextargets", "--format", "$(REPO_URI)", "Label: Debian"]))?;
     let mirror = mirrors.lines().next().context("apt knows no mirror of Debian; run `apt-get update`")?;
     let apt = dir.join("apt");
-    // Missing is what we want.
+    // The directory may not exist.
     let _ = fs::remove_dir_all(dir);
     for needed in ["lists/partial", "cache", "empty", "debs/partial"] {
         fs::create_dir_all(apt.join(needed))

@@ -28,7 +28,7 @@ pub(crate) fn install(name: &str, packages: &str) -> Result<()> {
         return Ok(());
     }
     eprintln!("installing {name}");
-    // It may be missing.
+    // The directory may not exist.
     let _ = std::fs::remove_dir_all(&dir);
     let mut pip = Command::new("/usr/bin/python3");
     pip.args(["-m", "pip", "install", "--quiet", "--no-deps", "--no-compile", "--only-binary=:all:"]);

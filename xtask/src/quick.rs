@@ -22,7 +22,8 @@ pub(crate) fn run(since: Option<&str>, progress: &mut Progress) -> Result<()> {
     let (pure, mut others): (Vec<_>, Vec<_>) =
         workspace.ours.iter().partition(|package| tidy::PURE.contains(&package.name.as_str()));
     others.retain(|package| changed.contains(package.directory()));
-    // Apart, because cargo chooses features by the set of packages: the pure ones would be compiled again for each.
+    // Test the pure crates separately. cargo chooses features by the set of packages, so a combined run would recompile
+    // the pure crates for each different set of changed crates.
     progress.stage("unit tests of the pure crates", || unit_tests(&pure))?;
     progress.stage("unit tests of other changed crates", || unit_tests(&others))
 }
@@ -82,7 +83,8 @@ fn unit_tests(packages: &[&Package]) -> Result<()> {
         eprintln!("    there are none");
         return Ok(());
     }
-    // Only a test itself knows that it needs root or a program. It then adds its name and its reason to this list, and fails.
+    // Only a test itself knows whether it needs root or a certain program. A test that cannot run here adds its name
+    // and the reason to this list, and fails.
     let list = tempfile::NamedTempFile::new()?;
     let outcome = cargo::run(test_command(&flags).env("TESTS_NOT_RUN", list.path()));
     let not_run = std::fs::read_to_string(list.path())?;
@@ -107,7 +109,8 @@ fn test_command(flags: &BTreeSet<String>) -> Command {
         command.args(flags).arg("--");
         return command;
     }
-    // Compiling nextest would take longer than all of this. The tests expect a process to themselves, hence one thread.
+    // Fall back to `cargo test`, because compiling nextest would take longer than the whole run. Use one thread,
+    // because each test expects to have its process to itself.
     let mut command = cargo::cargo(["test", "--no-fail-fast"]);
     command.args(flags).args(["--", "--quiet", "--test-threads=1"]);
     command

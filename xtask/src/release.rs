@@ -66,7 +66,7 @@ pub(crate) fn run(args: &Args) -> Result<()> {
     images::expire_lists(&image::package_cache())?;
     progress.stage("prerequisites", || prerequisites::check(&[Need::Dpkg, Need::Git]))?;
     let arches = args.arch.map_or(Arch::ALL.to_vec(), |arch| vec![arch]);
-    // The pages are the same for both.
+    // The manual pages are the same for both architectures, so only one build writes them.
     let writer = args.arch.unwrap_or(Arch::NATIVE);
     for &arch in &arches {
         sources::remove_programs_with_older_glibc(arch)?;
@@ -240,7 +240,7 @@ fn manual(parts: &Parts, root: &Path, program: &str) -> Result<()> {
     for page in pages {
         let to = root.join("usr/share/man/man1").join(&page);
         install_file(&man.join(&page), &to, 0o644)?;
-        // Without name and date in its head, equal pages are equal files.
+        // `--no-name` omits the name and date from the gzip header, so that identical pages give identical files.
         cargo::run(Command::new("gzip").args(["-9", "--no-name"]).arg(&to))?;
     }
     let completions = [
@@ -252,7 +252,7 @@ fn manual(parts: &Parts, root: &Path, program: &str) -> Result<()> {
         let to = root.join("usr/share").join(to);
         install_file(&parts.docs.join("completions").join(from), &to, 0o644)?;
         if ["rmachine", "fleetctl"].contains(&program) {
-            // These two complete names of machines and units too, by a script that asks the program.
+            // These two programs also complete the names of machines and units, with a script that queries the program.
             let asks = format!("machine/rmachine/src/commands/completion/rmachine.{shell}");
             let script = fs::read_to_string(cargo::root().join(asks))?.replace("rmachine", program);
             fs::write(to, script)?;
@@ -312,7 +312,7 @@ fn archive(parts: &Parts, roots: &[&PathBuf], output: &Path) -> Result<()> {
     for root in roots {
         copy_all(&root.join("usr"), &tree)?;
     }
-    // Nothing lies at the top: the tree is unpacked into a prefix that other programs share.
+    // Keep these files out of the top directory, because the tree is unpacked into a prefix that other programs share.
     for file in ["LICENSE", "README.md"] {
         install_file(&cargo::root().join(file), &tree.join("share/doc/rmachine").join(file), 0o644)?;
     }

@@ -134,7 +134,7 @@ pub(crate) fn apt_install(missing: &[&str]) -> Result<()> {
     if apt(&words).is_ok() {
         return Ok(());
     }
-    // A qemu-utils from backports breaks stable's qemu-system-x86: take stable's of both.
+    // qemu-utils from backports breaks stable's qemu-system-x86, so install both packages from stable.
     words.extend(["--allow-downgrades", "qemu-utils/bookworm"]);
     apt(&words).with_context(|| format!("could not install packages; try by hand: {line}"))
 }
@@ -179,7 +179,7 @@ fn unpack(packages: &List) -> Result<()> {
     eprintln!("unpacking {}", missing.join(" "));
     let _ = std::fs::remove_dir_all(&debs);
     std::fs::create_dir_all(&debs).with_context(|| format!("could not make {}", debs.display()))?;
-    // apt drops its rights to the user _apt, who may not enter the checkout.
+    // By default apt downloads as the user `_apt`, who may have no access to the checkout.
     let mut download = Command::new("apt-get");
     download.args(["-o", "APT::Sandbox::User=root", "-q", "download"]).args(&missing);
     cargo::run(download.current_dir(&debs).stdout(Stdio::null()))

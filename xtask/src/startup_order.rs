@@ -59,7 +59,7 @@ pub(crate) fn run() -> Result<()> {
         "record the order on amd64 with Rust {}, as releases are built",
         toolchain::REFERENCE
     );
-    // Links again, because the last map may be that of hostbox's unit tests.
+    // Touch the list to force a relink, because the latest linker map may come from hostbox's unit tests.
     fs::File::open(cargo::root().join(LIST))?.set_modified(std::time::SystemTime::now())?;
     image::run(&image::Args::default())?;
     let programs = image::rmachine().with_file_name("");
@@ -86,7 +86,8 @@ fn sections(map: &str) -> Vec<Section<'_>> {
     fn section<'a>((line, next): (&'a str, &'a str)) -> Option<Section<'a>> {
         let (head, name) = line.strip_suffix(')')?.rsplit_once(":(.text")?;
         let address = u64::from_str_radix(head.split_whitespace().next()?, 16).ok()?;
-        // The symbols follow their section, but Rust's are demangled there.
+        // The map lists each symbol on a line after its section. Rust symbols are demangled on that line, so take them
+        // from the section's name instead.
         let name = name.trim_start_matches(".unlikely").trim_start_matches('.');
         let symbol = if is_rust(name) || next.ends_with(')') { name } else { next.rsplit(' ').next()? };
         Some(Section { address, object: head.rsplit(['/', '(']).next()?, symbol })
@@ -104,7 +105,7 @@ fn ran<'a>(sections: &[Section<'a>], log: &str) -> BTreeMap<&'a str, BTreeSet<&'
         let address = u64::from_str_radix(line.strip_prefix("0x")?.split_once(':')?.0, 16).ok()?;
         sections.partition_point(|it| it.address <= address).checked_sub(1)
     };
-    // The kernel unpacks itself at the same addresses, before any program starts.
+    // Skip the log up to the program's start in `crt1`, because the kernel first unpacks itself at the same addresses.
     let indexes: BTreeSet<usize> =
         log.lines().filter_map(index).skip_while(|at| !sections[*at].object.contains("crt1")).collect();
     let mut ran: BTreeMap<_, BTreeSet<_>> = BTreeMap::new();

@@ -112,7 +112,8 @@ pub(crate) fn choose_installer(
 
 fn hold(image: Image, arch: Option<Arch>) -> Result<Image, Failure> {
     check_arch(&image.manifest, arch)?;
-    // Until this process ends, so that `prune` spares an image that no record names yet, or that `pxe serve` serves.
+    // Hold a shared lock until this process ends. `prune` then spares the image while no record names it yet, or while
+    // `pxe serve` serves it.
     if let Ok(manifest) = std::fs::File::open(image.dir.join(MANIFEST_FILE))
         && manifest.try_lock_shared().is_ok()
     {
@@ -308,7 +309,7 @@ fn find_metal(context: &Context, arch: Option<Arch>) -> Result<Image, Failure> {
 
 /// Adds a release that came with this program to the store.
 fn add_supplied(context: &Context, dir: &Path) -> Result<Image, Failure> {
-    // A program that plain cargo built has no key, and so no publisher to compare with.
+    // A program that was built with plain cargo has no built-in key, so it cannot check who published the image.
     if let Some(built_in) = BUILT_IN_KEY {
         check_signature(dir, &PublicKey::parse(built_in).into_iter().chain(key()).collect::<Vec<_>>())?;
     }
@@ -345,7 +346,7 @@ pub(crate) fn of_own_version(server: &str, arch: Arch) -> String {
 pub(crate) fn fetch(context: &Context, url: &str, arch: Option<Arch>) -> Result<Image, Failure> {
     let key = key()?;
     let _lock = context.store.lock_downloads(FETCH_LIMIT, &|| context.cancel().is_cancelled())?;
-    // One directory for all tries, so that the next one goes on where this one ends.
+    // All attempts use the same directory, so that an interrupted download can be resumed.
     let dir = context.store.downloads();
     context.store.make_dir(&dir)?;
     let cancelled = async {
@@ -372,7 +373,7 @@ pub(crate) fn fetch(context: &Context, url: &str, arch: Option<Arch>) -> Result<
         Some(Ok(manifest)) => {
             check_arch(&manifest, arch)?;
             let image = Image::add(&context.store, &dir)?;
-            // A copy is in the store: what is left here would only take up room.
+            // The store now has a copy, so the downloaded files would only take up space.
             let _ = std::fs::remove_dir_all(&dir);
             Ok(image)
         }
@@ -425,7 +426,7 @@ fn came_with(program: Option<&Path>, arch: Arch) -> Option<PathBuf> {
 /// parent directories are not searched, since their contents may belong to another user.
 fn supplied(program: Option<&Path>, directory: &str) -> Option<PathBuf> {
     let dir = program?.parent()?;
-    // Cargo puts programs into `target/PROFILE` or `target/PLATFORM/PROFILE`, and marks `target`.
+    // Cargo puts programs into `target/PROFILE` or `target/PLATFORM/PROFILE`, and marks `target` with `CACHEDIR.TAG`.
     let is_target = |dir: &&Path| {
         dir.file_name().is_some_and(|name| name == "target") || dir.join("CACHEDIR.TAG").is_file()
     };

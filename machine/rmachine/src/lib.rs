@@ -54,7 +54,8 @@ pub fn run(mut args: Vec<OsString>) -> ExitCode {
     if cli.global.debug {
         let subscriber =
             tracing_subscriber::fmt().with_writer(std::io::stderr).with_max_level(tracing::Level::DEBUG);
-        // Set once per process; a second run in the same process keeps the first.
+        // The subscriber can be set only once per process, so a second run in the same process keeps the first
+        // subscriber.
         let _ = subscriber.try_init();
     }
     match commands::dispatch(cli, &names) {

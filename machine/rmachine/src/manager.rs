@@ -121,7 +121,7 @@ impl Manager {
         loop {
             let (mut client, _) = listener.accept().await?;
             let mut engine = target.open(b"http/1.1", scaled(REQUEST_TIMEOUT)).await?;
-            // The client reports a connection that breaks.
+            // Errors are ignored here, because the client reports a broken connection.
             connections.spawn(async move { tokio::io::copy_bidirectional(&mut client, &mut engine).await });
             while connections.try_join_next().is_some() {}
         }

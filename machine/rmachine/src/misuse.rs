@@ -21,7 +21,8 @@ pub(crate) fn report(mut error: clap::Error, command: &mut clap::Command) -> Exi
         }
         (ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand, _) => {
             let help = error.render().to_string();
-            // The program's name alone: its help is the answer. A subcommand is missing: it is a reminder.
+            // If the program was run without arguments, its help is the normal output. If a command lacks its
+            // subcommand, the help is printed as an error.
             if is_of_the_program(&help) {
                 put!("{help}");
                 return ExitCode::SUCCESS;
@@ -29,12 +30,13 @@ pub(crate) fn report(mut error: clap::Error, command: &mut clap::Command) -> Exi
             eprint!("{help}");
             ExitCode::FAILURE
         }
-        // Flags or variables of the program, and no command: docker-machine prints its help.
+        // Global flags or variables were given without a command. docker-machine prints its help in this case.
         (ErrorKind::MissingSubcommand, _) if is_of_the_program(&usage(error)) => {
             put!("{}", crate::command().render_help());
             ExitCode::SUCCESS
         }
-        // docker-machine prints its help before these, and nothing but these for the others.
+        // For a missing argument, docker-machine prints its help before the message. For the other errors, it prints
+        // only the message.
         (ErrorKind::MissingRequiredArgument, Some(sentence)) => {
             // That of `create` has the flags of the selected driver.
             let create = if sentence == NO_NAME { command.find_subcommand_mut("create") } else { None };
@@ -47,7 +49,7 @@ pub(crate) fn report(mut error: clap::Error, command: &mut clap::Command) -> Exi
             ExitCode::FAILURE
         }
         _ => {
-            // Nothing to be done if even that cannot be printed.
+            // Nothing can be done if the message cannot be printed.
             let _ = error.print();
             if error.use_stderr() { ExitCode::FAILURE } else { ExitCode::SUCCESS }
         }

@@ -31,7 +31,7 @@ pub(crate) fn bring_up(
     directories::report_missing(machine, observer);
     renew_client_copy(context, &machine.place.dir);
     if certificate::lacks_names(machine) {
-        // Its address was not known when its first certificate was made.
+        // The machine's address was not known when its first certificate was issued.
         report_step(observer, "giving it a certificate for its address");
         // Where no provider reports the address, the machine's own fleetd renews its certificate as a member.
         let is_followed = address::stored(machine).is_some() && address::has_moved(machine);
@@ -40,7 +40,7 @@ pub(crate) fn bring_up(
             firewall::update_around(context, machine);
         }
     }
-    // First, because no client accepts an engine whose certificate has expired.
+    // Renew before waiting for the engine, because no client accepts an engine whose certificate has expired.
     if certificate::is_due(machine) {
         report_step(observer, "renewing its certificate");
         keys::renew(context, machine, false)?;

@@ -64,7 +64,7 @@ pub(crate) fn reach(context: &Context, name: &MachineName) -> Result<Reach, Fail
     };
     let keys = context.store.cluster(&cluster.name);
     let ping = || engine::get(&url, &keys, "/_ping", PING_TIMEOUT);
-    // Reaching a manager also copies a CA that was rotated.
+    // If the ping fails, reach a manager and retry: reaching a manager also fetches the new CA after a rotation.
     let answer =
         ping().or_else(|failure| reach_manager(context, &cluster.name).map_or(Err(failure), |_| ping()));
     answer.map_err(|failure| {
@@ -76,7 +76,7 @@ pub(crate) fn reach(context: &Context, name: &MachineName) -> Result<Reach, Fail
         failure.hint(hint)
     })?;
     for member in running(context, &cluster.name)? {
-        // Earlier releases only recorded the master's flags.
+        // Earlier releases recorded the swarm master's flags, but did not write them to the cluster's store.
         if let Err(failure) = store_settings(context, &member, false).and(ports::ensure(context, &member)) {
             eprintln!("warning: {}", failure.message);
         }

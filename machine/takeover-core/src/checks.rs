@@ -82,7 +82,7 @@ pub fn release(facts: &Facts, manifest: &Manifest) -> Result<(), Obstacle> {
 
 /// Returns a directory in which the old system can store a release of this size and run our program.
 pub fn directory(facts: &Facts, release_bytes: u64) -> Result<String, Obstacle> {
-    // The files are there twice, the second time in the initramfs, beside the unpacked program.
+    // The directory must hold the release's files, a second copy of them in the initramfs, and the unpacked program.
     let needed = (3 * release_bytes).div_ceil(MIB);
     let usable = facts.rows("directory").find(|[_, free_kib, options]| {
         free_kib.parse::<u64>().is_ok_and(|kib| kib / 1024 >= needed)

@@ -104,12 +104,12 @@ impl Old<'_> {
         let mut file = "[Match]\n".to_owned();
         let mut settings = line("MTUBytes", &self.mtu(link));
         if let Some(modules) = self.card(link) {
-            // Our kernel may give it another name.
+            // Match the card by its MAC address, because our kernel may give it another name.
             let known = [&link["permaddr"], &link["linkinfo"]["info_slave_data"]["perm_hwaddr"]];
             let permanent = known.into_iter().find(|address| address.is_string()).unwrap_or(&link["address"]);
             file += &line("PermanentMACAddress", permanent);
             if modules.iter().any(|module| module == "hv_netvsc") {
-                // Its accelerator has the same address.
+                // Also match the driver, because a Hyper-V card's accelerator device has the same MAC address.
                 file += "Driver=hv_netvsc\n";
             }
             if *permanent != link["address"] && link["master"].is_null() {
@@ -146,10 +146,10 @@ impl Old<'_> {
     fn lease_options(&self, link: &Value) -> String {
         let routes = || self.routes[0].iter().filter(|route| route["dev"] == link["ifname"]);
         if let Some(route) = routes().find(|route| route["dst"] == "default") {
-            // It decides between the default routes of several cards.
+            // Keep the metric, which decides between the default routes of several cards.
             return format!("RouteMetric={}\n", route["metric"].as_u64().unwrap_or(0));
         }
-        // The name servers that the old system uses are copied.
+        // The lease's name servers are not needed, because the old system's name servers are copied.
         if routes().any(|route| route["protocol"] == "dhcp" && route["gateway"].is_string()) {
             format!("UseDNS=no\nRouteMetric={LAST_METRIC}\n")
         } else {
@@ -198,7 +198,8 @@ impl Old<'_> {
         // dhclient does not mark the routes that it adds.
         let is_leased =
             |route: &Value| has_lease && route["dst"] == "default" && route["protocol"] != "static";
-        // Some clients set a lease as if it were for ever. Its routes then stay with it.
+        // Some DHCP clients configure a leased address as permanent. The address is then copied as static, so the
+        // lease's routes must be copied too.
         let is_orphan = |route: &Value| !has_lease && route["protocol"] == "dhcp";
         let of_ipv4 = routes(0).filter(|route| is_orphan(route) || is_static(route) && !is_leased(route));
         file.extend(of_ipv4.filter_map(|it| route(it, "0.0.0.0/0")));
@@ -211,7 +212,8 @@ fn note_leases(link: &Value, network: &mut Network) {
     let ipv4 = addresses(link).filter(|address| address["family"] == "inet");
     let (leased, fixed): (Vec<_>, Vec<_>) = ipv4.partition(|address| address["dynamic"] == true);
     network.leases.extend(leased.iter().map(|address| text(&address["local"]).to_owned()));
-    // Masquerading takes an address in the gateway's network, or else the link's first one, and a lease comes last.
+    // Masquerading uses an address in the gateway's network, or else the link's first address. A leased address comes
+    // after the static ones, so a leased /32 is not chosen.
     if let (Some(leased), Some(fixed)) = (leased.first(), fixed.first())
         && leased["prefixlen"] == 32
     {
@@ -229,7 +231,7 @@ fn route(route: &Value, everywhere: &str) -> Option<String> {
     }
     let destination = if route["dst"] == "default" { everywhere } else { text(&route["dst"]) };
     let mut file = format!("\n[Route]\nDestination={destination}\n");
-    // A gateway that works is on the link, even if the address is a /32.
+    // A working gateway must be on the link, even if the server's own address is a /32.
     file.extend(route["gateway"].as_str().map(|gateway| format!("Gateway={gateway}\nGatewayOnLink=yes\n")));
     // `ip` leaves out a metric of 0, while our default would rank the route behind the leases of other cards.
     file += &format!("Metric={}\n", route["metric"].as_u64().unwrap_or(0));

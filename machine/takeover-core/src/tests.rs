@@ -119,7 +119,7 @@ fn a_lease_is_requested_again_and_static_ipv6_is_copied() {
     );
     assert_eq!((kept.files.len(), kept.warnings.len()), (1, 0));
 
-    // The unused card needs no driver, and the disk needs its own at boot.
+    // The unused card needs no driver. The disk's driver must be available at boot.
     let mut drivers = Drivers::default();
     drivers.boot.insert("sd_mod".into());
     drivers.devices.extend(["ahci".into(), "virtio_pci".into()]);

@@ -24,7 +24,7 @@ use rustix::process::{
 /// it has exited, even if it is a zombie.
 pub fn start_time(pid: i32) -> Option<u64> {
     let stat = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
-    // The name in parentheses may hold anything, so count from the last one, to field 22.
+    // The process name, in parentheses, may contain any character. Count from the last `)` to reach field 22.
     let mut fields = stat.rsplit_once(") ")?.1.split(' ');
     let state = fields.next()?;
     if matches!(state, "Z" | "X") {
@@ -86,7 +86,7 @@ fn pid_of(pid: i32) -> Result<Pid, Errno> {
 
 /// The process at the other end of a unix socket; `None` if it is in another PID namespace.
 pub fn peer_pid(socket: BorrowedFd<'_>) -> io::Result<Option<i32>> {
-    // Not rustix's: its type cannot hold the 0 that stands for such a peer.
+    // rustix is not used here, because its PID type cannot hold the 0 that stands for a peer in another PID namespace.
     let pid = getsockopt(&socket, sockopt::PeerCredentials)?.pid();
     Ok((pid != 0).then_some(pid))
 }
@@ -159,7 +159,7 @@ impl Notifications {
     /// Notifies when the file is removed, replaced or renamed, or when a directory above it is renamed.
     pub fn of_displacement(path: &Path) -> io::Result<Self> {
         let inotify = Inotify::init(InitFlags::IN_NONBLOCK | InitFlags::IN_CLOEXEC)?;
-        // The number of links is an attribute.
+        // Removing or replacing the file changes its link count, which `IN_ATTRIB` reports.
         inotify.add_watch(path, AddWatchFlags::IN_ATTRIB | AddWatchFlags::IN_MOVE_SELF)?;
         for dir in path.ancestors().skip(1) {
             inotify.add_watch(dir, AddWatchFlags::IN_MOVE_SELF)?;
@@ -169,7 +169,7 @@ impl Notifications {
 
     /// Notifies when the [`routes`] change.
     pub fn of_routes() -> io::Result<Self> {
-        // Routes that go with their address are not reported themselves.
+        // Watch addresses too, because the kernel does not report routes that are removed along with their address.
         let groups = nix::libc::RTMGRP_IPV4_ROUTE | nix::libc::RTMGRP_IPV4_IFADDR;
         let flags = SockFlag::SOCK_CLOEXEC | SockFlag::SOCK_NONBLOCK;
         let events =

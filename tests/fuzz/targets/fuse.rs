@@ -73,7 +73,7 @@ fn over_virtiofs(source: &Path, input: &[u8]) -> io::Result<()> {
         if NUMBERED.contains(&(opcode % 64)) && body.len() >= 8 {
             request[HEADER..HEADER + 8].copy_from_slice(&(base + u64::from(body[0])).to_le_bytes());
         }
-        // The uid and the thread.
+        // Set the uid and the thread id in the request's header.
         request[24] = node / 16 % 2 * 33;
         request[32] = 1 + node / 32 % 2;
         exchange(&server, &request, usize::from(node / 64) * 27, [4096, 0, 9, 100][usize::from(opcode / 64)]);
@@ -105,7 +105,7 @@ fn change_on_workstation(source: &Path, choice: u8) {
         2 => fs::rename(one, other),
         _ => fs::remove_file(&one).or_else(|_| fs::remove_dir(&one)),
     };
-    // A change waits for those that belong to it.
+    // The server briefly holds back a change to wait for related events. Some inputs sleep past that pause.
     thread::sleep(Duration::from_millis(if choice < 192 { 0 } else { 4 }));
 }
 

@@ -1,7 +1,7 @@
 //! Fuzzes the decoder of Go's gob, in which docker-machine's driver plugins reply.
 #![no_main]
 
-// Its crate links every library of the drivers, which would all be instrumented.
+// Include the module by path. Depending on its crate would link and instrument every library that the drivers use.
 #[expect(dead_code, unused_imports, reason = "the driver uses more of it")]
 #[path = "../../../machine/drivers/machine-driver-external/src/plugin/gob/mod.rs"]
 mod gob;

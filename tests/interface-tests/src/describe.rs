@@ -35,7 +35,7 @@ pub(crate) fn implementation(block: &ItemImpl, spelling: Spelling<'_>) -> Vec<St
         ImplItem::Type(it) => Some(format!(", {} = {}", it.ident, spelling.of_type(&it.ty))),
         _ => None,
     };
-    // The outline has left the public members, and the types of a trait.
+    // The outline has kept only the public members, and the associated types of a trait implementation.
     let members = block.items.iter().filter_map(member);
     let Some((_, path, _)) = &block.trait_ else { return members.collect() };
     let name = spelling.of_path(path).replace("Deserialize<'de>", "Deserialize");

@@ -68,7 +68,7 @@ impl Interface {
     /// Rewrites a line recorded from an earlier release to use the current release's preferred paths.
     pub(crate) fn respelled(&self, line: &str) -> String {
         let Some((path, fact)) = line.split_once(' ') else { return line.to_owned() };
-        // So that the colon of a bound ends a path, and its own separators do not.
+        // Replace the path separators, so that the `:` of a trait bound ends a path but `::` does not.
         let fact = fact.replace("::", "/");
         let ends_path = |c: char| !c.is_alphanumeric() && !"_/".contains(c);
         let mut respelled = format!("{path} ");

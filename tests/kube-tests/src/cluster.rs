@@ -142,7 +142,7 @@ impl Cluster {
     pub fn boot(&self, node: &Node) {
         machines::boot(node);
         node.wait_for("test -S /run/units.sock", "");
-        // For `lab/on`: the node's command, with the line as its argument.
+        // Write the script that `lab/on` calls. It runs its argument as a shell command on the node.
         let command = node.command("");
         let variables = command
             .get_envs()

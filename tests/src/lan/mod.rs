@@ -48,7 +48,7 @@ impl Lan {
         ip(&format!("link set {INTERFACE} up"))?;
         ip(&format!("route add default via {ROUTER}"))?;
         namespace.ip("link set lo up")?;
-        // Without an address of its own, a bridge changes it as ports are added.
+        // Unless it is set explicitly, a bridge's MAC address changes as ports are added.
         namespace.ip("link add br0 address 52:54:00:77:01:01 up type bridge mcast_snooping 0")?;
         namespace.ip(&format!("address add {ROUTER}/24 broadcast + dev br0"))?;
         namespace.ip("link set workstation master br0 up")?;

@@ -36,7 +36,7 @@ fn round(number: u32) -> [f64; 2] {
     start_keepalived(leader);
     eventually("keepalived has its address", || has(leader, OF_KEEPALIVED));
     home.others(leader).into_iter().for_each(start_keepalived);
-    // The rounds spread the crash over the second between two advertisements.
+    // Each round crashes the leader at a different point in the one-second interval between two advertisements.
     sleep(Duration::from_secs(5) + Duration::from_secs(1) * number / ROUNDS);
     let addresses = [ADDRESS, OF_KEEPALIVED];
     for address in addresses {

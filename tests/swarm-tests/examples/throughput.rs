@@ -75,7 +75,7 @@ fn main() -> io::Result<()> {
     for (name, target, with, without) in comparisons {
         let pairs = (0..rounds).map(|_| Ok((measure(&with)?, measure(&without)?)));
         let (with, without): (Vec<_>, Vec<_>) = pairs.collect::<io::Result<_>>()?;
-        // Neighbouring rounds meet the same load from other programs.
+        // Take the ratio within each pair, because consecutive measurements see the same load from other programs.
         let ratio = median(with.iter().zip(&without).map(|(with, without)| with / without).collect());
         let with = median(with);
         let without = median(without);

@@ -52,7 +52,7 @@ impl Namespaces {
 
     /// Kills all processes inside.
     pub(crate) fn end(&mut self) {
-        // Waiting closes the input first.
+        // `wait` first closes the holder's stdin, which makes the holder exit.
         let _ = self.holder.wait();
     }
 }

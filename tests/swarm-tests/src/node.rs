@@ -161,7 +161,7 @@ impl Node {
     pub fn wait_for(&self, line: &str, expected: &str) {
         WAIT.until(&format!("{}: {line} prints {expected:?}", self.name), || {
             let output = self.shell(line);
-            // `grep -c` prints 0 and fails.
+            // Also accept a failure without an error message, because `grep -c` fails when it prints 0.
             let has_succeeded = output.status.success() || output.stderr.is_empty() && !expected.is_empty();
             if has_succeeded && text(&output.stdout) == expected {
                 Ok(())

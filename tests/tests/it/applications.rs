@@ -34,7 +34,7 @@ fn units_start_a_compose_application_and_a_stack() -> Result<()> {
         ("/busybox.tar".into(), fs::read(busybox(&machine.path(""))?)?),
     ]))?;
 
-    // The examples as they stand, but for where the plugin comes from.
+    // Use the examples unchanged, except for the plugin's source and hash.
     let read = |name: &str| fs::read_to_string(Path::new(FILES).join(name));
     let mut example = read("compose-behind-proxy.bu")?;
     let hash = format!("sha256-{}", sha256(&machine.path("compose"))?);

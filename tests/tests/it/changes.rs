@@ -9,7 +9,7 @@ use system_tests::{Workstation, eventually};
 fn facts(here: &Workstation, machine: &str) -> Result<Vec<String>> {
     let ask = "cat /var/note; hostname; cat /etc/machine-id /sys/class/net/eth0/address; \
                sha256sum < /etc/ssh/ssh_host_ed25519_key";
-    // rmachine insists on the host key that it made for this machine.
+    // This login checks the host key: rmachine accepts only the key that it created for this machine.
     here.rmachine(&["ssh", machine, "true"])?;
     Ok(here.as_root(machine, ask)?.lines().map(str::to_owned).collect())
 }
@@ -26,7 +26,7 @@ fn a_machine_grows_goes_back_in_time_and_moves_to_another_workstation() -> Resul
     here.as_root("web", "echo first > /var/note && head -c 20000000 /dev/urandom > /var/data && sync")?;
     let sum = here.as_root("web", "sha256sum /var/data")?;
 
-    // A snapshot of a machine that runs, and more of everything from its next start on.
+    // Take a snapshot of the running machine, and then restart it with more memory, CPUs and disk space.
     let shared = tempfile::tempdir()?;
     let shared = shared.path().to_string_lossy();
     here.rmachine(&["mount", &format!("{shared}:/mnt/early"), "web"])?;
@@ -44,7 +44,7 @@ fn a_machine_grows_goes_back_in_time_and_moves_to_another_workstation() -> Resul
         "data is lost"
     );
 
-    // Time goes on while it stands still.
+    // The machine's clock must catch up after a pause.
     here.rmachine(&["pause", "web"])?;
     ensure!(here.rmachine(&["ls", "--format", "{{.State}}"])?.trim() == "Paused");
     let refused = here.try_rmachine(&["ssh", "web", "true"])?;
@@ -65,7 +65,7 @@ fn a_machine_grows_goes_back_in_time_and_moves_to_another_workstation() -> Resul
     ensure!(engine_id(&here, "web")? != engine_id(&here, "copy")?);
     here.rmachine(&["rm", "-y", "copy"])?;
 
-    // Back to the snapshot, under another name.
+    // Rename the machine, and then restore the snapshot.
     here.rmachine(&["rename", "web", "site"])?;
     ensure!(here.as_root("site", "hostname")?.trim() == "site");
     ensure!(engine_id(&here, "site")?.trim().ends_with(" site"));
@@ -77,7 +77,7 @@ fn a_machine_grows_goes_back_in_time_and_moves_to_another_workstation() -> Resul
     ensure!(facts(&here, "site")?[..2] == ["first", "site"], "{:?}", facts(&here, "site")?);
     ensure!(here.rmachine(&["snapshots", "site"])?.contains("before-restore"));
 
-    // The file knows nothing of this store, and the other one makes its own keys.
+    // The exported file does not depend on this store, and the importing store creates its own keys.
     let file = here.store().join("site.rmachine");
     let path = file.display().to_string();
     here.rmachine(&["mount", &format!("{shared}:/mnt/late"), "site"])?;

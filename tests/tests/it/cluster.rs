@@ -118,7 +118,8 @@ fn a_partition_heals(cluster: &Cluster) -> Result<()> {
     eventually("hello runs on the larger side", TIMEOUT, || {
         cluster.machine_of("hello.service").is_some_and(|now| now != first)
     })?;
-    // A member that has lost the others, and is asked first, keeps a client waiting as etcd's do.
+    // Retry, because the client may contact the isolated member first. As in etcd, that member keeps the client
+    // waiting.
     eventually("the larger side takes writes", TIMEOUT, || {
         cluster.kvctl(&["put", "side", "larger"]).is_ok_and(|said| said.trim() == "OK")
     })?;
@@ -229,7 +230,8 @@ fn no_port_is_open_without_a_certificate(cluster: &Cluster) -> Result<()> {
             let (address, port) = words.get(1)?.rsplit_once(':')?;
             (words.get(3) == Some(&"0A")).then_some((address, u16::from_str_radix(port, 16).ok()?))
         });
-        // The workstation's names are served on 10.0.2.15, the machine's address on its private link to QEMU.
+        // The name server for the workstation's names listens on 10.0.2.15, the machine's address on its private link
+        // to QEMU.
         let (private, open): (Vec<_>, Vec<_>) = listening.partition(|(address, _)| *address == "0F02000A");
         ensure!(private.len() <= 1, "{machine}: {private:?}");
         let open: std::collections::BTreeSet<u16> = open.into_iter().map(|(_, port)| port).collect();
@@ -246,7 +248,7 @@ fn no_port_is_open_without_a_certificate(cluster: &Cluster) -> Result<()> {
             let mut curl = Command::new("curl");
             curl.args(["--insecure", "--fail", "--noproxy", "*", "--max-time", "60", &url]);
             ensure!(ran(&mut curl)?.code != Some(0), "{machine} answers on {port} without a certificate");
-            // The engine trusts the workstation's authority, store and fleet the cluster's.
+            // The engine trusts the workstation's CA, while the store and fleet trust the cluster's CA.
             let keys = if port == 2376 { format!("machines/{machine}") } else { "clusters/demo".into() };
             curl.current_dir(cluster.here.store().join(keys));
             curl.args(["--cert", "cert.pem", "--key", "key.pem"]);

@@ -56,7 +56,8 @@ fn a_machine_uses_the_company_network_changes_its_engine_and_returns_space() -> 
     let readable = "grep -rls ada:secret /run/hostos /etc; cat /proc/sys/vm/max_map_count";
     ensure!(here.rmachine(&["ssh", "dev", readable])?.trim() == "1048576");
 
-    // A change keeps the containers, and one that the engine does not start with is rolled back.
+    // Containers keep running when the engine's settings change. A change that keeps the engine from starting is rolled
+    // back.
     here.docker("dev", &["run", "-d", "--name", "app", &image, "sleep", "600"])?;
     let app = || here.docker("dev", &["inspect", "--format", "{{.State.Running}} {{.State.Pid}}", "app"]);
     let before = app()?;

@@ -19,7 +19,7 @@ fn containers_see_the_files_that_their_user_edits() -> Result<()> {
     here.as_root("web", "grep 'mnt/gone virtiofs' /proc/mounts")?;
     let read = |path: &str| here.as_root("web", &format!("cat {path}"));
 
-    // A container of nothing but the machine's own programs, which are one static file.
+    // The container image holds only the machine's own programs, which are a single static executable.
     here.as_root("web", "tar -C /usr/bin -c hostbox | docker import - box")?;
     let volume = format!("{}:/www", site.display());
     let run = |script: &str| {
@@ -30,7 +30,8 @@ fn containers_see_the_files_that_their_user_edits() -> Result<()> {
     ensure!(fs::read_to_string(site.join("index.html"))? == "second\n");
     ensure!(fs::metadata(site.join("made"))?.uid() == here.uid());
 
-    // It is there before the engine starts what it ran before, and one that is gone does not matter.
+    // After a restart, a share is mounted before the engine restarts its containers. A shared directory that was
+    // deleted does not keep the machine from starting.
     let server =
         ["run", "-d", "--restart", "always", "--stop-timeout", "0", "-v", &volume, "box", "/hostbox"];
     let script = "/hostbox cat /www/index.html >> /www/starts; /hostbox sleep 1000";
@@ -46,7 +47,7 @@ fn containers_see_the_files_that_their_user_edits() -> Result<()> {
     ensure!(restarted.code == Some(0) && restarted.stderr.contains("gone"), "{restarted:?}");
     has_started(2)?;
 
-    // Another one while it runs, and away again.
+    // Mount another directory while the machine runs, and unmount it again.
     here.sh("rmachine mount ~/late:/mnt/late:ro web; echo late > late/file")?;
     ensure!(read("/mnt/late/file")? == "late\n");
     ensure!(here.as_root("web", "echo x > /mnt/late/file").is_err());
@@ -54,7 +55,7 @@ fn containers_see_the_files_that_their_user_edits() -> Result<()> {
     here.sh("rmachine mount -u ~/late web")?;
     ensure!(read("/mnt/late/file").is_err());
 
-    // One inside another that comes later, and more than a machine has serial ports.
+    // Mount nested shares, the inner one first. Then mount more shares than a machine has serial ports.
     here.sh("echo inner > inner/file; echo outer > outer/file")?;
     here.sh("rmachine mount ~/inner:/mnt/nest/in web; rmachine mount ~/outer:/mnt/nest web")?;
     here.sh("for n in $(seq 35); do rmachine mount ~/late:/mnt/many/$n web; done")?;
@@ -66,7 +67,7 @@ fn containers_see_the_files_that_their_user_edits() -> Result<()> {
     here.sh("rmachine pause web; rmachine resume web")?;
     sees_all()?;
 
-    // Mounting any of them again replaces a file server that was killed.
+    // If the file server was killed, mounting any share again starts a new server.
     let servers = || processes_naming(&format!("{}\0serve-directory", here.store().display()));
     ensure!(servers().len() == 1, "{:?}", servers());
     here.sh(&format!("kill -9 {}", servers()[0]))?;

@@ -122,7 +122,7 @@ impl Lan {
 impl Drop for Lan {
     fn drop(&mut self) {
         let _ = self.rmachine("rm -f a b c host");
-        // Closes its input, which ends it.
+        // `wait` closes the holder's stdin, which makes the holder exit.
         let _ = self.holder.wait();
     }
 }

@@ -96,7 +96,7 @@ fn they_did_their_work(there: &dyn Fn(&str) -> Result<String>) -> Result<()> {
             there(&format!("wc -l < {file}")).is_ok_and(|text| count(text) > before)
         })?;
     }
-    // A sidekick that is sooner than its container announces no port at first.
+    // A sidekick that starts before its container announces no port at first.
     let mut found = String::new();
     eventually("the sidekicks announce what they see", Duration::from_secs(30), || {
         found = there("etcdctl get --prefix /services/").unwrap_or_default();

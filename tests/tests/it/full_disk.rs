@@ -12,7 +12,7 @@ fn a_machine_with_a_full_state_disk_says_so_and_can_be_helped() -> Result<()> {
     let machine = machine.config(&config)?;
     let mut running = machine.start()?;
     running.reached("ready")?;
-    // The first restart finds room in what the machine gives up by itself, the second finds none.
+    // At the first restart, the machine can use the space that it frees by itself. At the second, no space is left.
     for _ in 0..2 {
         fill(&running)?;
         tells_and_serves(&running)?;

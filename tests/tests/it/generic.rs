@@ -17,7 +17,7 @@ fn a_debian_host_is_adopted_secured_and_forgotten() -> Result<()> {
     let _host = boot(&guest, ssh, engine)?;
     let ssh = ssh.to_string();
     let engine = engine.to_string();
-    // Its server answers long before a host that boots on a busy computer lets anybody in.
+    // When the host boots on a busy computer, its ssh server answers long before it accepts logins.
     eventually("the host lets us in", Duration::from_secs(600), || {
         let mut client = stock_client("ssh", &guest.join("id_ed25519"));
         client.args(["-p", &ssh, "root@127.0.0.1", "true"]);

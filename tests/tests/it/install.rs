@@ -69,7 +69,7 @@ fn packages_and_archive_make_machines_on_a_clean_debian() -> Result<()> {
     debian.sh(0, "dpkg --remove rmachine rmachine-daemons && ! command -v rmachine")?;
     let record = debian.path().join("home/user/.rmachine/machines/w1/config.json");
     ensure!(record.exists(), "removing the packages removed a machine");
-    // Without the store, which has the image of the package.
+    // Delete the store first, because it still has the image from the Debian package.
     let unpack =
         "cd; rm -rf .rmachine; tar -xzf /srv/*/rmachine-*.tar.gz --strip-components=1; PATH=$PWD/bin:$PATH";
     creates_a_machine(&debian, unpack, "w2")

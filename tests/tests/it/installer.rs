@@ -57,7 +57,7 @@ impl Site {
         ])?;
         let mut computer =
             insert(lan.computer(boot)?.disks(&[2, 2])?, drive, &iso).with(&["-device", "i6300esb"]);
-        // Any other boot would mount a disk with this label.
+        // A normal boot would mount a disk with this label, but the installer must not.
         ran(Command::new("mkfs.ext4").args(["-qL", "rmachine-state"]).arg(computer.disk(1)))?
             .stdout_if_ok("mkfs")?;
         computer.power_on()?;

@@ -130,7 +130,8 @@ impl<'a> Manager<'a> {
                 }
             }
             if roots.certificates_of(key).next().is_some() {
-                // That implies all rights, so trying the CA's own certificate would hide those of the other keys.
+                // A CA's key implies all rights. Do not try it with the CA's certificate, because the result would hide
+                // which rights the other keys grant.
                 granted.insert(SIGN);
                 continue;
             }
@@ -201,7 +202,7 @@ impl Keys {
     }
 
     fn in_text(text: &str) -> Result<Self> {
-        // Configs hold files in `data:` URLs, and other JSON in strings.
+        // Keys may be escaped: configs hold files in `data:` URLs, and other JSON documents hold them in strings.
         let text = text.replace("%0A", "\n").replace("%20", " ").replace("\\n", "\n");
         let blocks: BTreeSet<&str> = text
             .split("-----BEGIN ")

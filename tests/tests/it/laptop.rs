@@ -35,7 +35,7 @@ fn a_shutdown_loses_nothing_and_the_next_docker_command_starts_the_machine() -> 
     eventually("all processes end", LIMIT, || helpers().is_empty())?;
     ensure!(here.sh("rmachine status dev; cat out/end")? == "Stopped\nstopped\n");
 
-    // As the socket unit does.
+    // Bind the socket and pass it to the server, as the socket unit does.
     let socket = here.machine_dir("dev").join("docker.sock");
     fs::remove_file(&socket)?;
     let listener = OwnedFd::from(UnixListener::bind(&socket)?);

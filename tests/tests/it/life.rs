@@ -75,7 +75,8 @@ fn build_with_todays_client(here: &Workstation, machine: &str) -> Result<()> {
 #[test]
 fn a_killed_machine_is_stopped_at_once_and_starts_again() -> Result<()> {
     let here = Workstation::new()?;
-    // On the oldest supported QEMU, which no other test of CI uses, and with a clock that has lost its battery.
+    // Use the oldest supported QEMU, which no other test in CI uses. The clock starts in 1970, as if its battery were
+    // dead.
     let qemu = here.store().join("qemu-of-1970");
     std::fs::write(&qemu, "#!/bin/sh\nexec qemu-7 -rtc base=1970-01-01T00:00:00 \"$@\"\n")?;
     std::fs::set_permissions(&qemu, std::fs::Permissions::from_mode(0o755))?;
@@ -111,7 +112,7 @@ fn a_clock_of_1970_keeps_no_client_out(here: &Workstation) -> Result<()> {
     let now = seconds("date +%s")?;
     let built = seconds("cat /usr/lib/build-date")?;
     ensure!(now >= built, "the clock shows {now}, the image was built at {built}");
-    // However old the image is: the machine's certificate is of today.
+    // However old the image is, the clock must be nearly right, because the machine's certificate was issued today.
     let right = SystemTime::now().duration_since(UNIX_EPOCH)?.as_secs();
     ensure!(right - now < 2 * 3600, "the clock shows {now}, it is {right}");
     Ok(())

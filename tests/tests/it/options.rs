@@ -105,7 +105,7 @@ fn an_upgrade_changes_the_image_and_comes_back_from_one_that_does_not_boot() -> 
     ensure!(second.starts_with("99.0.0-") && second != first, "{second}");
     ensure!(here.docker("worker1", &["volume", "ls", "-q"])?.trim() == "kept");
 
-    // Nothing to run as PID 1: its kernel panics.
+    // With an empty initramfs there is nothing to run as PID 1, so the kernel panics.
     let broken = release(&here.store().join("broken"), "99.0.1", |initramfs| Ok(fs::write(initramfs, "")?))?;
     let output = here.try_rmachine(&["upgrade", "--image", &broken.to_string_lossy(), "worker1"])?;
     ensure!(output.code == Some(1) && output.stderr.contains("Kernel panic"), "{output:?}");

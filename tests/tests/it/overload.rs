@@ -41,7 +41,7 @@ fn the_demo_runs_beside_busy_loops() -> Result<()> {
     all_runs_on(cluster, &MACHINES[..2])?;
     run(here, "start --timeout 900 c")?;
     until("the cluster has healed", || Ok(status(cluster)?["Healthy"] == true))?;
-    // The second would be refused while the first member's kv does not serve.
+    // The restart of `c` would be refused if the kv of `b` were not serving again.
     run(here, "restart --timeout 900 b")?;
     run(here, "restart --timeout 900 c")?;
     ensure!(

@@ -18,7 +18,7 @@ fn power_cuts_during_the_first_boot_leave_no_trace() -> Result<()> {
     }
     let mut running = machine.start()?;
     running.reached("ready")?;
-    // At once: what makes the machine usable must have been on the disk before it said so.
+    // Cut the power at once: everything that the machine needs must be on disk before it reports that it is ready.
     running.cut_power()?;
     let mut running = machine.start()?;
     running.reached("ready")?;

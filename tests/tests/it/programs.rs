@@ -21,7 +21,7 @@ fn an_install_script_finds_its_programs() -> Result<()> {
         .config(&config)?;
     let mut running = machine.start()?;
     running.reached("ready")?;
-    // This workstation's `true` needs a loader.
+    // This workstation's `true` is dynamically linked, so copy glibc and its loader too.
     ran(running.copier("scp").args(GLIBC).args([SCRIPT, OPERATOR, "/bin/true", "core@127.0.0.1:/tmp"]))?
         .stdout_if_ok("scp")?;
     running.ssh("cd /tmp && sudo sh -ex installer.sh >&2 && sudo sh -ex operator.sh >&2")?;

@@ -39,7 +39,7 @@ fn what_containers_publish_is_open_here_while_they_run() -> Result<()> {
     ])?;
     UdpSocket::bind((Ipv4Addr::LOCALHOST, 0))?.send_to(b"hello", (Ipv4Addr::LOCALHOST, datagrams))?;
     eventually("a datagram arrives", SOON, || {
-        // Nobody listens there, which is counted.
+        // Nothing listens on the port, so the kernel counts the datagram under `NoPorts`.
         let counted = docker(&["exec", "datagrams", "awk", "/^Udp: [0-9]/ { print $3 }", "/proc/net/snmp"]);
         counted.is_ok_and(|count| count.trim() == "1")
     })?;

@@ -12,7 +12,7 @@ struct KillOnDrop {
 
 impl Drop for KillOnDrop {
     fn drop(&mut self) {
-        // Not SIGKILL: `pxe try` has a QEMU to end.
+        // Send SIGTERM rather than SIGKILL, so that `pxe try` can stop its QEMU.
         let _ = Command::new("kill").arg(self.child.id().to_string()).status();
         let _ = self.child.wait();
     }
@@ -109,7 +109,7 @@ fn a_diskless_machine_is_followed_through_a_restart_and_a_power_cut() -> Result<
 }
 
 fn has_new_keys_after_a_restart(here: &Workstation, name: &str) -> Result<()> {
-    // No `ls` has created its record yet.
+    // The machine has no record yet, because `ls` has not been run.
     eventually("it can be logged in to", Duration::from_secs(60), || {
         here.rmachine(&["ssh", name, "true"]).map(drop)
     })?;

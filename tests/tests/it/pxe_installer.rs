@@ -25,7 +25,7 @@ fn starts_the_installer(firmware: Boot, release: &Release) -> Result<()> {
         eventually(&stage.to_string(), STEP, || {
             let seen = server.computer(mac).context("it has not requested a boot")?;
             ensure!(seen.stage >= stage && seen.address == Some(computer.address()), "{seen:?}");
-            // From its first download on, the router must not give this address to another computer.
+            // Once the computer starts its first download, the router must not give its address to another computer.
             let log = lan.router_log();
             ensure!(log.contains(&format!("DHCPACK(br0) {} {mac}", computer.address())), "{log}");
             Ok(())

@@ -66,7 +66,7 @@ fn dockerd_runs_the_shop() -> Result<()> {
     }
     let here = Workstation::unprivileged()?;
     let base = serve(archive)?;
-    // The references have a runc for this system's C library.
+    // runc comes from the reference programs, whose build suits this system's C library.
     let start = "mount -t tmpfs opt /opt; PATH=/run/bin:$PATH exec dockerd --config-file /dev/null --data-root /run/root -H unix:///run/shop.sock";
     ran(Command::new("mount").args(["-t", "tmpfs", "run", "/run"]))?.stdout_if_ok("mount")?;
     std::fs::create_dir("/run/bin")?;

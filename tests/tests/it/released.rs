@@ -58,7 +58,8 @@ fn opens_whole_and_upgrades(release: &str) -> Result<()> {
         serde_json::from_slice(&std::fs::read(released::file(release, "machine-store.expected.json"))?)?;
     let here = Workstation::new()?;
     let mut tar = Command::new("tar");
-    // `elsewhere` is Docker's default port on this workstation, which a test must not contact.
+    // Exclude the machine `elsewhere`. It points to Docker's default port on this workstation, which a test must not
+    // contact.
     tar.args(["--zstd", "--strip-components=1", "--exclude=elsewhere", "-xpf"]);
     ran(tar.arg(released::file(release, "machine-store.tar.zst")).current_dir(here.store()))?
         .stdout_if_ok("tar")?;

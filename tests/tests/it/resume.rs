@@ -21,7 +21,7 @@ fn a_create_that_is_killed_again_and_again_ends_with_one_machine() -> Result<()>
     let states = delays.into_iter().map(kill_after).collect::<Result<Vec<_>>>()?;
     let is_interrupted = |state: &String| state.contains("create was interrupted");
     ensure!(states.iter().any(is_interrupted), "{states:?}");
-    // The machine goes on booting between the attempts, so on a fast computer one of them finishes.
+    // The machine keeps booting between the attempts, so on a fast computer one of the attempts may have finished.
     if states.last().is_some_and(is_interrupted) {
         here.rmachine(&["create", "worker1"])?;
     }
@@ -53,7 +53,7 @@ fn ctrl_c_in_the_middle_leaves_nothing() -> Result<()> {
 #[test]
 fn a_store_that_is_full_is_told_of_before_anything_is_made() -> Result<()> {
     let here = Workstation::new()?;
-    // The image fits in, and little else does.
+    // Size the store so that it holds the image and little else.
     let files = std::fs::read_dir(system_tests::image().context("there is no image")?)?;
     let image: u64 = files.flatten().filter_map(|file| Some(file.metadata().ok()?.len())).sum();
     let size = image + (2 << 20);

@@ -61,7 +61,7 @@ fn long_work_keeps_it_awake_and_no_accident_keeps_it_asleep() -> Result<()> {
     stays_awake(&here).context("a timer starts its unit")?;
     here.as_root("dev", "systemctl is-active job && systemctl stop job")?;
 
-    // To the machine, this is a suspend of the workstation.
+    // To the machine, a pause looks the same as a suspend of the workstation.
     falls_asleep(&here)?;
     here.sh("rmachine pause dev; sleep 6; rmachine resume dev")?;
     clock_is_right(&here)?;
@@ -148,7 +148,7 @@ fn serves_a_share_on_a_port(here: &Workstation) -> Result<()> {
 fn clock_is_right(here: &Workstation) -> Result<()> {
     let before = UNIX_EPOCH.elapsed()?.as_secs();
     let shown: u64 = here.rmachine(&["ssh", "dev", "date +%s"])?.trim().parse()?;
-    // The hardware clock counts whole seconds, at the boot and at each reading.
+    // Allow for rounding: the hardware clock gives only whole seconds, both at boot and at each later reading.
     let right = before - 3..=UNIX_EPOCH.elapsed()?.as_secs() + 3;
     ensure!(right.contains(&shown), "{shown} is not in {right:?}");
     Ok(())

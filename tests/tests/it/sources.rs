@@ -23,7 +23,8 @@ fn config(machine: &Plain) -> Result<String> {
 
 #[test]
 fn a_config_drive_is_read_whether_vfat_or_iso9660() -> Result<()> {
-    // As Proxmox writes it. DHCP would give another prefix length.
+    // The drive is laid out as Proxmox writes it. Its static address has a different prefix length than DHCP would
+    // give.
     let machine = Plain::new()?;
     let dir = machine.path("drive");
     fs::create_dir_all(&dir)?;

@@ -71,7 +71,7 @@ fn filters_disks_and_nfs_load_their_modules_on_demand() -> Result<()> {
     running.as_root("sync")?;
     running.cut_power()?;
 
-    // Without the config, from /etc/mdadm.conf.
+    // This boot assembles the mirror from /etc/mdadm.conf, without the Ignition config.
     let mut running = machine.start()?;
     running.reached("ready")?;
     ensure!(running.ssh("cat /mnt/mirror/file")? == "mirror");

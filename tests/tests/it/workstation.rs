@@ -46,7 +46,8 @@ END
 #[test]
 fn three_commands_run_a_compose_project_as_an_ordinary_user() -> Result<()> {
     let mut here = Workstation::unprivileged()?;
-    // A run of all tests has made the packages; a run of this one alone uses the programs as they were built.
+    // A full test run has built the packages, so install them. When this test runs alone, it uses the built programs
+    // directly.
     if let Some(packages) = std::env::var_os("RMACHINE_PACKAGES") {
         here.install(Path::new(&packages))?;
     }
@@ -68,11 +69,11 @@ fn three_commands_run_a_compose_project_as_an_ordinary_user() -> Result<()> {
         here.sh("rmachine mount dev --format json | grep '\"Source\"' | sort | grep -o 'shop[^\"]*'")?;
     ensure!(shared == "shop/data\nshop/db.conf\nshop/src\n", "{shared}");
 
-    // As editors save.
+    // Replace the file by renaming, as editors do when they save.
     here.sh("cd shop/src; echo second > .page; mv .page page")?;
     shows("second")?;
 
-    // The workstation restarts: nothing of rmachine survives.
+    // Imitate a restart of the workstation, which ends all of rmachine's processes.
     here.sh("rmachine stop dev")?;
     fails_with(&here, "docker ps", "rmachine start dev")?;
     for pid in processes_naming(&here.store().to_string_lossy()) {

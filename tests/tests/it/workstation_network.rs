@@ -63,7 +63,7 @@ fn containers_reach_the_workstation_by_name_and_its_agent_when_allowed() -> Resu
     ran(Command::new("ssh").args(["-F", &file("config"), "dev", &absent]))?.stdout_if_ok("ssh")?;
 
     rmachine(&["set", "dev", "--ssh-agent"])?;
-    // The image has no client for an agent, so ssh carries ours to the socket.
+    // The image has no `ssh-add`, so forward the machine's agent socket over ssh and use this workstation's `ssh-add`.
     let forward = format!("{}:{AGENT}", file("through"));
     let mut ssh = Command::new("ssh");
     let _ssh = Background {

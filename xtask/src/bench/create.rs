@@ -56,7 +56,8 @@ pub(super) fn run(json: bool, rest: &[String]) -> Result<()> {
         }
         eprintln!();
     }
-    // Against the creates of the same rounds: a host that got busy later slowed those alone.
+    // Compare only with the creates from the rounds in which Debian ran. If the host became busy later, it slowed the
+    // remaining creates but not Debian.
     let ratio =
         (!debian_wall.is_empty()).then(|| median(&debian_wall) / median(&create[..debian_wall.len()]));
     let cpu_ratio = (!debian_wall.is_empty()).then(|| median(&debian_cpu) / median(&create_cpu));

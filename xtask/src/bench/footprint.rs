@@ -52,7 +52,7 @@ pub(super) fn used_by_all_daemons() -> Result<f64> {
 /// Returns the MiB in use, and each process's share.
 fn measure(guest: &Guest, name: &str) -> Result<(f64, Vec<(String, f64)>)> {
     let file = format!("/run/footprint-{name}");
-    // Whatever this starts is over before the measure is taken.
+    // The unit sleeps first, so that this ssh session and its processes have ended before the memory is measured.
     guest.ssh(&format!(
         "printf \"[Service]\\nType=oneshot\\nExecStartPre=/bin/sleep {}\\nExecStart=/bin/cat /proc/meminfo\\n\
          StandardOutput=file:{file}\\n\" > /run/systemd/system/footprint-{name}.service; \
@@ -60,7 +60,7 @@ fn measure(guest: &Guest, name: &str) -> Result<(f64, Vec<(String, f64)>)> {
         SETTLE.as_secs()
     ))?;
     let began = Instant::now();
-    // A session that began at the very moment would be measured too.
+    // Wait until after the measurement, which would otherwise include the memory of the next ssh session.
     std::thread::sleep(SETTLE + Duration::from_secs(1));
     let text = loop {
         let text = guest.ssh(&format!("cat {file} || true"))?;

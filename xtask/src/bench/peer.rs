@@ -91,7 +91,7 @@ fn in_scratch(work: impl FnOnce(&Path) -> Result<Value>) -> Result<Value> {
         image::run(&image::Args::default())?;
     }
     let dir = cargo::target_dir().join("bench/peer");
-    // Only a run that failed leaves it.
+    // The directory exists only if an earlier run failed.
     let _ = fs::remove_dir_all(&dir);
     fs::create_dir_all(&dir).with_context(|| format!("could not create {}", dir.display()))?;
     let figures = work(&dir.canonicalize()?)?;
@@ -133,7 +133,7 @@ fn inputs() -> Result<PathBuf> {
         return Ok(dir);
     }
     eprintln!("    building the Debian guest and the projects (some minutes, once)");
-    // Missing is what we want.
+    // The directory may not exist.
     let _ = fs::remove_dir_all(&dir);
     fs::create_dir_all(&dir).with_context(|| format!("could not create {}", dir.display()))?;
     let mut script = Command::new("bash");
@@ -164,7 +164,8 @@ impl Bench {
     /// Measures the workloads in a shared directory. They are timed inside the container, to exclude the engine's
     /// overhead.
     fn shares(&mut self) -> Result<()> {
-        // Git's index must know the copies and be a second newer, or the first round would read them all.
+        // Refresh Git's index a second after copying the files. Otherwise Git would read all of them in the first
+        // round.
         self.prepare(
             r#"cp -a inputs/projects share
             cp "$CHECKOUT/xtask/src/bench/peer/projects.sh" share/projects

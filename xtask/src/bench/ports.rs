@@ -63,7 +63,7 @@ fn measure() -> Result<Value> {
     let added = |port: &u16| Ok(guest.rmachine(&["port", "add", NAME, &port.to_string()])?.trim().parse()?);
     let ours: Vec<SocketAddr> = PORTS.iter().map(added).collect::<Result<_>>()?;
     let relayed = ours.iter().map(|it| (Ipv6Addr::LOCALHOST, it.port()).into()).collect();
-    // Last, so that nothing raises their backlog.
+    // Add QEMU's own forwards last, so that nothing raises their backlog.
     let qemus = PORTS.into_iter().map(hostfwd).collect::<Result<_>>()?;
     let ways: [(&str, Vec<SocketAddr>); 3] = [("QEMU", qemus), ("127.0.0.1", ours), ("::1", relayed)];
 

@@ -90,7 +90,8 @@ fn measure(release: &Path) -> Result<Value> {
          cp /mnt/ours/tree.tar /mnt/ours/busybox /tmp",
     )?;
     let mut times: BTreeMap<(&str, &str), Vec<f64>> = BTreeMap::new();
-    // A shared computer changes its speed within a minute, so the turns are short: one row, and the one that depends on it.
+    // The speed of a shared computer can change within a minute, so the servers take short turns. Each turn runs two
+    // rows of `WORK`, because the second row may depend on the first.
     for (round, first) in
         (0..ROUNDS).flat_map(|round| (0..WORK.len()).step_by(2).map(move |row| (round, row)))
     {

@@ -34,7 +34,7 @@ pub(super) fn figures() -> Result<Value> {
     let url =
         cargo::output(as_user(&image::rmachine()).args(["url", "bench"]))?.trim().replace("tcp:", "https:");
 
-    // Seconds for each ping of one connection.
+    // Sends pings over one connection, and returns the seconds that each ping took.
     let pings = |flags: &[&str], url: &str| -> Result<Vec<f64>> {
         let mut curl = as_user(Path::new("curl"));
         curl.current_dir(home.join("store/machines/bench"))

@@ -95,7 +95,7 @@ impl Suite {
     /// Runs exactly these tests. The list must not be empty.
     pub(super) fn run(&self, tests: &[&Test], code: &str, mut on_end: impl FnMut(Record)) -> Result<()> {
         let mut command = self.nextest("run")?;
-        // The JUnit report, which is stable, is written only when all tests have ended.
+        // Use the experimental JSON output, because the stable JUnit report is written only when all tests have ended.
         command.env("NEXTEST_EXPERIMENTAL_LIBTEST_JSON", "1");
         command.args([
             "--no-fail-fast",

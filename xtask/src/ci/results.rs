@@ -75,7 +75,8 @@ impl Results {
         let rank = |test: &Test| {
             let has_failed = self.latest(test).is_some();
             let passed_before = self.latest_of_others(test).is_some_and(|record| record.passed);
-            // A machine that boots beside five contract tests would be short of CPU.
+            // System tests get their own batches, because a machine that boots beside five contract tests would be
+            // short of CPU.
             (has_failed, passed_before, test.runs_alone, test.package == "system-tests")
         };
         long.sort_by_key(|test| rank(test));

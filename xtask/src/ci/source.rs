@@ -34,7 +34,7 @@ impl Source {
 
     pub(super) fn digest(&self) -> Result<String> {
         let mut digest = Sha256::new();
-        // It replaces the image of this source.
+        // `RMACHINE_IMAGE` is part of the digest, because it replaces the image that is built from this source.
         digest.update(std::env::var_os("RMACHINE_IMAGE").unwrap_or_default().as_encoded_bytes());
         for file in &self.files {
             let (is_executable, content) = match read(&self.root.join(file)) {

@@ -24,7 +24,7 @@ pub(super) fn add_image(arch: Arch, flavor: Flavor, writer: Arch, output: &Path)
             0o644,
         )?;
     }
-    // Clouds import the first, and the second is written to a drive.
+    // Clouds import the qcow2 disk, while the raw disk is written to a drive.
     let format = if flavor == Flavor::Vm { "qcow2" } else { "raw" };
     let store = tempfile::tempdir()?;
     let mut write = Command::new("env");

@@ -50,7 +50,8 @@ impl Sources {
             let fetched = images::source_package(source, cache, &|what| eprintln!("    {what}"));
             match fetched.with_context(|| format!("could not fetch {name}")) {
                 Ok(archive) => {
-                    // A later run must not take an interrupted copy for the whole file.
+                    // Copy under a temporary name, so that a later run does not mistake an interrupted copy for the
+                    // whole file.
                     let partial = dir.join(format!(".{name}"));
                     super::install_file(&archive, &partial, 0o644)?;
                     fs::rename(partial, dir.join(&name))
@@ -69,7 +70,8 @@ impl Sources {
         }
         fs::create_dir_all(dir).with_context(|| format!("could not create {}", dir.display()))?;
         let dir = std::path::absolute(dir)?;
-        // This prints a commit with the uncommitted changes if there are any, and leaves the checkout as it is.
+        // If there are uncommitted changes, `git stash create` prints the id of a new commit that includes them. It
+        // leaves the checkout as it is.
         let changes = cargo::output(&mut cargo::git(["stash", "create"]))?;
         let commit = changes.lines().next().unwrap_or("HEAD");
         let mut archive = cargo::git(["archive", &format!("--prefix=rmachine-{VERSION}/"), "--output"]);

@@ -57,7 +57,7 @@ pub(crate) fn run(context: &Context, args: &Create) -> Result<ExitCode, Failure>
         demotion::demote(context, args, &names)?;
         return kubernetes::finish(context, args, request.as_ref(), &names);
     }
-    // Before waiting for their locks: what exists is refused in any case.
+    // Refuse existing machines now, rather than after waiting for their locks.
     prepare::left_to_create(context, args, &names)?;
     let extra = args
         .ignition
@@ -98,7 +98,7 @@ pub(crate) fn run(context: &Context, args: &Create) -> Result<ExitCode, Failure>
 
     let Some(cluster) = cluster else { return Ok(ExitCode::SUCCESS) };
     member::wait_for_fleet(context, &cluster, &names)?;
-    // The first machine of a routed cluster has done this when it joined.
+    // In a routed cluster, the first machine already confined the workers when it joined.
     if is_new_cluster && on_switch {
         machine_cluster::hardening::confine_workers(context, &cluster);
     }
@@ -176,7 +176,8 @@ fn create_one(
         }
         Err(mut failure) => {
             takeover::add_closing_note(args, &machine, &mut failure);
-            // The error itself is printed when all machines have ended, and a real computer may be awaited for long.
+            // Report the failure now. The error itself is printed only when all machines have finished, and the wait
+            // for another physical computer can be long.
             let others_may_wait = machine.kind.bare_metal().is_some() && args.names.len() > 1;
             if others_may_wait && failure.code != Failure::INTERRUPTED {
                 printer.step(&format!("failed: {}", failure.message));
@@ -213,7 +214,7 @@ fn finish(
 ) -> Result<(), Failure> {
     args.from_file.save_options(machine)?;
     if machine.driver.has_own_engine() {
-        // Its keys are its owner's; only ours are kept beside the record.
+        // The engine's owner manages its keys. Only our own keys are stored beside the record.
         own_keys(context, machine)?;
         sync_keys(context, &machine.place.dir)?;
         return save_progress(context, machine, Progress::Done);

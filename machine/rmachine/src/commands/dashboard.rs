@@ -92,7 +92,7 @@ fn open_browser(link: &str) {
     let variable = |name| std::env::var_os(name).filter(|value| !value.is_empty());
     let desktop = variable("DISPLAY").or_else(|| variable("WAYLAND_DISPLAY")).map(|_| "xdg-open".into());
     let started = variable("BROWSER").into_iter().chain(desktop).find_map(|program| {
-        // In a group of its own, Ctrl-C does not close it.
+        // The browser gets its own process group, so that Ctrl-C does not close it.
         Command::new(program)
             .arg(link)
             .process_group(0)

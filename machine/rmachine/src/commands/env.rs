@@ -74,7 +74,8 @@ pub(crate) fn cluster_variables(
         .filter_map(|machine| Some(format!("https://{}", cluster::endpoint(machine, KV_PORT)?)))
         .collect();
     let kept = cluster::find(context, cluster)?;
-    // A look at processes is cheap. Only if too few run the members themselves are asked, for the whole sentence.
+    // Counting the running machines is cheap. Only if too few are running do we query the members, to get the details
+    // for the message.
     let voters =
         kept.iter().flat_map(|kept| kept.members.values()).filter(|it| it.complete && !it.worker).count();
     let quorum = match &kept {
@@ -259,7 +260,7 @@ impl Shell {
             Self::Fish => usage_hint("#", format!("eval ({command_line})")),
             Self::Cmd => usage_hint("REM", format!("\t@FOR /f \"tokens=*\" %i IN ('{command_line}') DO @%i")),
             Self::Power => usage_hint("#", format!("& {command_line} | Invoke-Expression")),
-            // Its eval joins all lines into one: a `#` would hide what follows.
+            // tcsh's `eval` joins all lines into one, so a `#` would comment out everything after it.
             Self::Tcsh => usage_hint(":", format!("eval `{command_line}`")),
             Self::Emacs => usage_hint(
                 ";;",

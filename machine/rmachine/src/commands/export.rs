@@ -75,7 +75,7 @@ pub(crate) fn run(context: &Context, args: &Export) -> Result<ExitCode, Failure>
     identity::require(context, &machine)?;
     let mut target = Target::open(&args.file, args.force)?;
     let printer = Printer::new(&name);
-    // A machine that runs changes its disk while it is read.
+    // Export a copy of the disk, because a running machine would change the original while it is being read.
     let mut copy = None;
     if machine.state(STATE_LIMIT)? != State::Stopped {
         let draft = Draft::begin(&machine.place.dir.join("export"))?;
@@ -86,7 +86,7 @@ pub(crate) fn run(context: &Context, args: &Export) -> Result<ExitCode, Failure>
     let dir = copy.as_ref().map_or(machine.place.dir.as_path(), Draft::path);
     printer.step("writing the file");
     let written = write(context, &machine, &dir.join(files::DISK), &mut target.out);
-    // The reason is the user's, whatever file it was noticed at.
+    // If the user interrupted the export, report the interruption rather than the write error that it caused.
     context.cancel().check()?;
     written?;
     target.finish()?;
@@ -102,7 +102,7 @@ fn write(context: &Context, machine: &Machine, disk: &Path, out: &mut dyn Write)
     let failed = |error: ArchiveError| Failure::from(error).within(&what);
     let image = Image::find(&context.store, &machine.driver.image().unwrap_or_default())?;
     let extra = ignition::stored(machine)?.map(|extra| extra.to_json());
-    // The disk comes last: all that is wrong with the rest is found before it is read.
+    // The disk comes last, so that any problem with the other files is found before the disk is read.
     let mut paths: Vec<(String, PathBuf)> =
         vec![(format!("{IMAGE}{MANIFEST_FILE}"), image.dir.join(MANIFEST_FILE))];
     paths.extend(image.manifest.files.keys().map(|name| (format!("{IMAGE}{name}"), image.dir.join(name))));
@@ -161,7 +161,7 @@ impl Target {
         let name =
             path.file_name().ok_or_else(|| Failure::new(format!("{} names no file", path.display())))?;
         let part = path.with_file_name(format!(".{}.{}.part", name.to_string_lossy(), std::process::id()));
-        // It has the machine's data, and its secrets.
+        // Only the owner may read the file, because it holds the machine's data and secrets.
         let file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&part);
         let file =
             file.map_err(|error| Failure::because(format!("could not write {}", path.display()), &error))?;

@@ -73,7 +73,8 @@ fn retry_removals(context: &Context, args: &Gc) -> Result<Vec<Failure>, Failure>
 }
 
 fn search(context: &Context, args: &Gc, inventory: &dyn Inventory) -> Result<Vec<Failure>, Failure> {
-    // A record is saved before its resources are created. In this order, a concurrent create is never a leftover.
+    // List the resources before reading the records. `create` saves a record before it creates resources, so the
+    // resources of a concurrent `create` are never mistaken for leftovers.
     let resources = inventory.list(&Default::default())?;
     let in_use = ids_in_use(context)?;
     let store = context.store.id()?;
@@ -87,7 +88,7 @@ fn search(context: &Context, args: &Gc, inventory: &dyn Inventory) -> Result<Vec
         return Ok(Vec::new());
     }
     let results = ours.iter().map(|resource| {
-        // A create may have begun to use it while the question was open.
+        // A `create` may have begun to use the resource while we were waiting for confirmation.
         if machine_cloud::claims::all(context.store.root())?.contains(&resource.machine) {
             eprintln!("Kept {}, which is in use again", describe(resource));
             return Ok(());

@@ -161,7 +161,8 @@ fn ls(context: &Context, format: &str) -> Result<(), Failure> {
                     used_by(image).join(","),
                 ]
             }));
-            // Scripts that read the columns of a store with amd64 images only keep working.
+            // If all images are for amd64, omit the architecture column, so that scripts that read the columns keep
+            // working.
             if images.iter().all(|image| image.manifest.check_arch(Arch::Amd64).is_ok()) {
                 for line in &mut lines {
                     line.remove(3);

@@ -53,7 +53,7 @@ pub(crate) fn run(context: &Context, args: &Import) -> Result<ExitCode, Failure>
     let read = read_archive(input, &|| context.cancel().is_cancelled(), |name, size, contents| {
         arrival.take(name, size, contents)
     });
-    // The reason is the user's, whatever file it was noticed at.
+    // If the user interrupted the import, report the interruption rather than the read error that it caused.
     context.cancel().check()?;
     read.map_err(|failure: Failure| failure.within(&shown))?;
     let Some(begun) = arrival.begun else {
@@ -126,7 +126,7 @@ impl PendingImport<'_> {
         context.store.make_dir(&context.store.root().join("machines"))?;
         context.store.sweep();
         let others = description.files.iter().filter(|(name, _)| *name != files::DISK).map(|(_, size)| size);
-        // The image is unpacked, and then copied to its place.
+        // The image counts twice, because it is first unpacked and then copied into the store.
         let needed =
             others.fold(description.disk_use, |sum, size| sum.saturating_add(size.saturating_mul(2)));
         check_room(context.store.root(), needed)?;

@@ -58,7 +58,7 @@ fn make_absolute(value: &mut Value, store: &Path) {
         "StorePath",
     ];
     let absolute = |path: &mut Value| {
-        // An empty one is none.
+        // An empty path means that the option is not set.
         if let Some(text) = path.as_str().filter(|text| !text.is_empty()) {
             *path = json!(store.join(text));
         }
@@ -77,7 +77,7 @@ fn add_common_fields(driver: &mut Value, machine: &Machine) {
     let ssh = machine.driver.ssh();
     let swarm = &machine.record.host_options.swarm_options;
     let address = machine.driver.address().unwrap_or_default();
-    // The address of an engine without a driver comes with its port.
+    // For an engine that was added without a driver, the address includes the port.
     let address = if machine.driver.has_own_engine() {
         address.rsplit_once(':').map_or(address.as_str(), |(host, _)| host)
     } else {

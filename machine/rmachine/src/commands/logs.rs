@@ -41,7 +41,7 @@ pub(crate) fn run(context: &Context, args: &Logs) -> Result<ExitCode, Failure> {
     let name = name_or_default(context, args.name.as_ref())?;
     let machine = Machine::load(context, &name)?;
     if machine_provision::runs_our_image(&machine.place) && matches!(args.log, LogKind::Serial) {
-        // Its console is not connected to this workstation; the journal has the same boot.
+        // The machine's console is not connected to this workstation, so show the journal of the current boot instead.
         let follow = if args.follow { " --follow --lines all" } else { "" };
         return super::ssh::log_in(
             context,
@@ -66,7 +66,7 @@ pub(crate) fn run(context: &Context, args: &Logs) -> Result<ExitCode, Failure> {
     })?;
     let printed = if args.follow { follow(context, &mut log) } else { print(&mut log) };
     match printed {
-        // The reader had enough, as `head` has.
+        // The reader, such as `head`, has closed the pipe early.
         Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(ExitCode::SUCCESS),
         Err(error) => Err(Failure::because(format!("could not print {}", path.display()), &error)),
         Ok(()) => Ok(ExitCode::SUCCESS),

@@ -159,7 +159,7 @@ fn list_with_members(
         items.retain(|item| changed.iter().all(|new| new.name != item.name));
         items.extend(changed);
         let order = context.store.names()?;
-        // Another workstation may have removed some.
+        // Another workstation may have removed some of the machines.
         items.retain(|item| order.contains(&item.name));
         items.sort_by_cached_key(|item| order.iter().position(|name| *name == item.name));
     }
@@ -170,8 +170,8 @@ fn list_with_members(
 pub(crate) fn list(context: &Context, names: &[MachineName], limit: Duration, detail: Detail) -> Vec<Item> {
     let docker_host = std::env::var("DOCKER_HOST").unwrap_or_default();
     let query_machine = |name: &MachineName| query_machine(context, name, limit, detail, &docker_host);
-    // All are asked at once, so that the limit holds for the whole list: a machine that does not
-    // answer keeps its thread waiting.
+    // A machine that does not answer blocks its thread. Query the machines at the same time, so that the time limit
+    // holds for the whole list.
     let workers = match detail {
         Detail::Nothing => 1,
         Detail::State | Detail::StateAndVersion => names.len().clamp(1, 256),
@@ -272,7 +272,7 @@ fn fill_state(item: &mut Item, machine: &Machine, limit: Duration) {
 fn fill_version(item: &mut Item, keys: &Path, limit: Duration) {
     match engine_version(&item.url, keys, limit) {
         Ok(version) => item.version = format!("v{version}"),
-        // What is wrong with the machine itself matters more.
+        // Do not overwrite an error about the machine itself, which matters more.
         Err(failure) if item.error.is_empty() => {
             item.error = format!("Unable to query docker version: {}", failure.message);
         }

@@ -93,7 +93,7 @@ fn targets(context: &Context, name: &MachineName) -> Result<Vec<Target>, Failure
         let target = |job, address| Target { job, machine: name.to_string(), address, forward_to: None };
         targets.push(match endpoint(FLEET_PORT) {
             Some(address) => target("fleet", address),
-            // It booted from the cluster's own network, and has no port on this workstation.
+            // The machine booted from the cluster's own network, and has no port on this workstation.
             None => Target { forward_to: Some(name.host_name()), ..target("fleet", gateway.clone()) },
         });
         if roles::is_manager(name, member, &listed) {

@@ -108,7 +108,7 @@ fn unmount(context: &Context, dir: &str, name: &str, answer: Answer) -> Result<(
     let name = known(name)?;
     let (mut machine, _lock) = locked(context, &name)?;
     let wanted = Wanted::parse(dir).map_err(Failure::new)?;
-    // It may not be there any more, and either of its paths will do.
+    // The directory may no longer exist. The user may name it by its path on the workstation or on the machine.
     let path = absolute(&wanted.source)?;
     let found = machine.driver.directories().into_iter().find(|directory| {
         let target = wanted.target.as_ref().is_none_or(|target| *target == directory.target);
@@ -183,7 +183,8 @@ pub(crate) fn resolve(context: &Context, text: &str, user: &str) -> Result<Direc
     let store = context.store.root().canonicalize().unwrap_or_else(|_| context.store.root().to_owned());
     check_source(&source, &store)
         .map_err(|reason| Failure::new(reason).hint("share only the directory that containers need"))?;
-    // Programs name a file by the path that their user sees, also through a symbolic link.
+    // The default target is the path without symbolic links resolved, because programs refer to a file by the path that
+    // the user sees.
     let target = wanted.target.as_ref().map_or_else(|| path.clone(), |target| normalize(Path::new(target)));
     let other_place = || format!("name another place on the machine: {}:/mnt/NAME", wanted.source);
     check_target(&target, user).map_err(|reason| Failure::new(reason).hint(other_place()))?;

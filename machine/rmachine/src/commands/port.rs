@@ -69,7 +69,7 @@ fn add(context: &Context, change: &Change) -> Result<(), Failure> {
         return Err(Failure::new("the machine comes before the port")
             .hint(format!("`rmachine port add {name} {}`", change.name)));
     }
-    // All or none: a typing error in the last one opens nothing.
+    // Parse all ports first, so that no port is opened if one of them is mistyped.
     let wanted = change.ports.iter().map(|text| parse(text)).collect::<Result<Vec<_>, _>>()?;
     let name = known(&change.name)?;
     let (mut machine, _lock) = locked(context, &name)?;
@@ -171,7 +171,8 @@ fn open(
     wanted: &Forward,
 ) -> Result<Forward, Failure> {
     let same_number = Forward { host_port: wanted.guest_port, ..wanted.clone() };
-    // Ssh and the like on their usual ports here would be taken for this workstation's own.
+    // Services such as ssh do not get their usual port number on this workstation, where they would be mistaken for the
+    // workstation's own services.
     let takes_same = wanted.host_port == 0 && !OWN.contains(&wanted.guest_port);
     let choices = if takes_same { vec![&same_number, wanted] } else { vec![wanted] };
     let mut opened = None;
@@ -195,7 +196,8 @@ fn existing(open: &[Forward], wanted: &Forward) -> Option<Forward> {
             == (wanted.protocol, wanted.host_address, wanted.guest_port)
             && (wanted.host_port == 0 || it.host_port == wanted.host_port)
     };
-    // The first one to a port that rmachine needs is rmachine's own, and moves as it likes.
+    // If rmachine itself needs the machine's port, skip the first forward. That forward belongs to rmachine, and its
+    // local port may change.
     let own = OWN.contains(&wanted.guest_port) && wanted.host_port == 0;
     open.iter().filter(same).nth(usize::from(own)).cloned()
 }
@@ -219,7 +221,8 @@ fn rm(context: &Context, change: &Change) -> Result<(), Failure> {
                 driver.remove_forward(session, &forward)
             })?;
         }
-        // Either way the companion closes its listeners. A container's own forward must also stay closed.
+        // Both requests make the companion close its listeners. For a container's own forward, `Close` also keeps it
+        // from being reopened.
         let own = published.iter().find(|it| it.forward == forward);
         call_companion(context, &machine, own.map_or(Request::Look, |it| Request::Close(it.port())))?;
     }
@@ -238,7 +241,8 @@ fn chosen(open: &[Forward], text: &str) -> Result<Forward, Failure> {
     let wanted = parse(text)?;
     let same_protocol = |it: &&Forward| it.protocol == wanted.protocol;
     let found: Vec<&Forward> = if wanted.host_port == 0 {
-        // One number alone: the port here, for that is what one sees; else the machine's.
+        // A single number means the port on the workstation, which is the port that users see. If no forward matches,
+        // it means the port on the machine.
         let by_host = open.iter().filter(same_protocol).filter(|it| it.host_port == wanted.guest_port);
         let by_host: Vec<&Forward> = by_host.collect();
         let by_guest = open.iter().filter(same_protocol).filter(|it| it.guest_port == wanted.guest_port);
@@ -247,7 +251,7 @@ fn chosen(open: &[Forward], text: &str) -> Result<Forward, Failure> {
         let both = |it: &&Forward| (it.host_port, it.guest_port) == (wanted.host_port, wanted.guest_port);
         open.iter().filter(same_protocol).filter(both).collect()
     };
-    // rmachine's own comes first and must stay, so another one is meant.
+    // If two forwards match and the first is rmachine's own, which must stay, then the user means the second.
     match found[..] {
         [] => Err(Failure::new(format!("no such port is open: {text}"))),
         [only] => Ok(only.clone()),
@@ -299,7 +303,7 @@ fn lines<'a>(kept: &'a [Forward], published: &'a [ContainerPort]) -> Vec<Line<'a
 
 impl Line<'_> {
     fn note(&self) -> &str {
-        // What is said of the container's port is not about another one that leads there as well.
+        // The note applies only to the container's own forward, not to other forwards that lead to the same port.
         let own = self.container.filter(|it| it.forward == *self.forward);
         own.map_or("", |it| &it.note)
     }
@@ -344,7 +348,7 @@ fn parse(text: &str) -> Result<Forward, Failure> {
         Some(rest) if rest.ends_with(']') => (Some(rest), guest),
         Some(rest) => match rest.rsplit_once(':') {
             Some((address, host)) => (Some(address), host),
-            // As `port ls` prints a port here.
+            // `ADDRESS:PORT`, as in the HERE column of `port ls`.
             None if rest.contains('.') => (Some(rest), guest),
             None => (None, rest),
         },

@@ -65,7 +65,7 @@ pub(crate) fn start_all(
     names: &[MachineName],
     limit: Duration,
 ) -> Result<ExitCode, Failure> {
-    // Before the first of them brings a new switch.
+    // Find the machines that lost their switch now, before the first machine to start launches a new switch.
     let cut_off: Vec<&MachineName> = names.iter().filter(|name| is_cut_off(context, name)).collect();
     each(names, |name| {
         let (mut machine, _lock) = locked(context, name)?;
@@ -76,7 +76,8 @@ pub(crate) fn start_all(
                 .hint(diagnosis::how_to_start(&machine)));
         }
         if machine.state(STATE_LIMIT)? == State::Running {
-            // A machine at a provider runs on while the workstation restarts.
+            // The local socket may be gone, because a machine at a provider keeps running while the workstation
+            // restarts.
             failure::warn(socket::ensure(context, &machine));
             if address::has_moved(&machine) {
                 moved::certify(context, &mut machine)?;
@@ -92,7 +93,7 @@ pub(crate) fn start_all(
         if let Some(problem) = diagnosis::lost_disk(&machine) {
             return Err(Failure::new(format!("machine `{name}` cannot start, {problem}")));
         }
-        // After the store was restored from a copy, the machine may run on with the disk that it had before.
+        // If the store was restored from a copy, the machine's old process may still be running with its old disk.
         if drivers::kill_orphans(&machine.place.dir) > 0 {
             printer.step("ended a process of it that the store no longer knew");
         }

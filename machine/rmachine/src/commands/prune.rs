@@ -64,7 +64,7 @@ fn remove_images(context: &Context, args: &Prune) -> Result<u64, Failure> {
         if !ask(&format!("Remove the unused host images {}?", ids.join(", ")))? {
             return Ok(0);
         }
-        // The answer may have taken long.
+        // Check again, because the user may have taken a long time to answer.
         let still_unused = unused_images(context)?;
         images.retain(|image| still_unused.iter().any(|it| it.id == image.id));
     }
@@ -74,7 +74,7 @@ fn remove_images(context: &Context, args: &Prune) -> Result<u64, Failure> {
         let size = size(&image);
         let disk = cached_disk(context, &image);
         image.remove(&context.store)?;
-        // Mostly there is none.
+        // Most images have no cached disk.
         let _ = std::fs::remove_file(disk);
         say!("Removed host image {id} ({})", human(size));
         freed += size;
@@ -92,7 +92,7 @@ fn unused_images(context: &Context) -> Result<Vec<Image>, Failure> {
         let record = context.store.load(name).map_err(|error| unknown(error.into()))?;
         images.retain(|it| record.driver["Image"] != it.id.as_str());
     }
-    // An upgrade may still go back to the image that its machine had.
+    // An upgrade in progress may still roll its machine back to the previous image.
     if !images.is_empty()
         && let Some(name) = with_disks(context)?.into_iter().find(|name| context.store.is_locked(name))
     {

@@ -109,7 +109,8 @@ fn begin(
     if !args.yes && !confirmed(name)? {
         return Err(Failure::new(format!("`{name}` was not reinstalled")).hint("`-y` skips the question"));
     }
-    // The driver's checks come while the machine is still intact. Its PXE server runs on until the end.
+    // Run the driver's checks while the machine is still intact. The driver's PXE server keeps running until this
+    // function returns.
     let _prepared = prepare::prepare_from(context, machine.kind, &create, name, Some(record.clone()))?;
     machine_store::write_atomic(
         &machine.place.dir.join(PLAN),

@@ -34,11 +34,11 @@ pub(crate) fn run(context: &Context, args: &Rename) -> Result<ExitCode, Failure>
     }
     let resumed = !context.store.has(&old)? && is_half_renamed(context, &old, new);
     if !resumed {
-        // An unknown name is reported before anything is waited for.
+        // Report an unknown name before waiting for any lock.
         context.store.load(&old)?;
     }
     let mut both = [&old, new];
-    // In one order, so that two renames never wait for each other.
+    // Take the locks in a fixed order, so that two renames cannot deadlock.
     both.sort();
     let _locks = both.into_iter().map(|name| context.lock(name)).collect::<Result<Vec<_>, _>>()?;
     if !resumed {
@@ -124,7 +124,7 @@ pub(crate) fn in_directory_of(mut record: Record, name: &MachineName) -> Record 
 fn apply_name(context: &Context, machine: &mut Machine, printer: &Printer) {
     let name = machine.record.name.clone();
     let host = name.host_name();
-    // A name has no character that a shell would read as anything else.
+    // A machine's name needs no quoting, because it has no characters that are special to a shell.
     let applied = run_as_root(machine, &format!("echo {host} > /etc/hostname && hostname {host}"))
         .and_then(|()| renew(context, machine, false));
     match applied {

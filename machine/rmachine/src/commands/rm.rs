@@ -50,7 +50,8 @@ pub(crate) fn run(context: &Context, args: &Rm) -> Result<ExitCode, Failure> {
         each(&removal.machines, |name| check_erase(context, name, args.force))?;
     }
     if answer == Answer::Open && !removal.machines.is_empty() && !confirmed(context, args)? {
-        // A declined `rm` succeeds, as in docker-machine, but no script may take a disk for erased.
+        // A declined `rm` succeeds, as in docker-machine. With `--erase` it fails, so that no script assumes that the
+        // disk was erased.
         if args.erase {
             return Err(Failure::new("nothing was erased").hint("`-y` erases without the question"));
         }
@@ -158,7 +159,7 @@ fn removable(
         if let Err(error @ StoreError::NewerFormat { .. }) = context.store.load(&name) {
             return Err(error.into());
         }
-        // What cannot be read may be a server that costs money: its record is all that leads there.
+        // An unreadable record may be our only reference to a server that still costs money.
         if !force
             && !context.store.is_unrecorded(&name)
             && let Err(failure) = Machine::load(context, &name)
@@ -166,7 +167,8 @@ fn removable(
             let hint = format!("`rmachine rm -f {name}` removes what is here, and nothing elsewhere");
             return Err(failure.within(&format!("machine `{name}` is not removed")).hint(hint));
         }
-        // A member must not leave its cluster and then stay.
+        // Check in advance that a member can be removed, so that it does not leave its cluster only for the removal to
+        // fail.
         if let (false, Ok(machine)) = (force, Machine::load(context, &name))
             && machine.record.host_options.cluster.is_some()
         {
@@ -176,7 +178,8 @@ fn removable(
         }
         return Ok(Some(name));
     }
-    // Its directory was deleted by hand: its cluster may still count on it, and its process may still run.
+    // The machine's directory may have been deleted by hand. Its cluster may then still list it as a member, and its
+    // process may still be running.
     if clusters(context, force)?.iter().any(|cluster| cluster.members.contains_key(&name)) {
         return Ok(Some(name));
     }

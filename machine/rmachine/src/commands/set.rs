@@ -127,7 +127,7 @@ fn change(context: &Context, machine: &mut Machine, args: &Set) -> Result<bool, 
     let emulation =
         args.emulate.map(|is_wanted| Change::for_running(context, machine, is_wanted)).transpose()?;
 
-    // First, because it may still fail for a reason of its own; it is then rolled back.
+    // Apply the engine settings first, because they may fail despite the checks above. They are then rolled back.
     engine.map_or(Ok(()), |plan| plan.apply(context, machine))?;
     if let Some(change) = emulation {
         eprintln!("{} {}", machine.record.name, change.apply(machine)?);

@@ -113,7 +113,7 @@ fn make(context: &Context, args: &Make) -> Result<ExitCode, Failure> {
     }
     let name = name_or_default(context, args.machine.as_ref())?;
     let (mut machine, _lock) = locked(context, &name)?;
-    // Refuses drivers without a disk here.
+    // This call fails if the driver keeps no disk on this workstation.
     machine.driver.copied(&name, machine.record.id)?;
     refuse_unfinished(&machine)?;
     refuse_member(&machine, "bringing one member back to an earlier state")?;
@@ -153,7 +153,7 @@ pub(crate) fn list(context: &Context, args: &List) -> Result<ExitCode, Failure> 
     let mut found = Vec::new();
     for name in names {
         if !args.machines.is_empty() {
-            // Says so if there is no such machine.
+            // This call fails if the machine does not exist.
             context.store.load(&name)?;
         }
         let all = Snapshots::of(&context.store.machine(&name)).list()?;
@@ -230,7 +230,7 @@ pub(crate) fn restore(context: &Context, args: &Restore) -> Result<ExitCode, Fai
         machine
             .drive(context, &printer, READY_LIMIT, |driver, session| driver.replace_disk(session, &from, old))
     })?;
-    // Its keys may be others since, or its name.
+    // The machine's keys or name may have changed since the snapshot was taken.
     identity::write(context, &machine, ignition::stored(&machine)?.as_ref(), false)?;
     printer.step(&format!("snapshot {} is restored", args.snapshot));
     shares::warn_of_uncopied(&machine, &printer, "the restored containers find that data as it is now");

@@ -64,7 +64,7 @@ fn connect(
     if let Some(user) = &options.user {
         user.clone_into(&mut target.user);
     }
-    // As ssh does: the words are joined, the remote shell takes them apart.
+    // As with ssh, the words are joined here, and the remote shell splits them again.
     let command = (!command.is_empty()).then(|| command.join(" "));
     let runtime = runtime()?;
     let exit = runtime.block_on(run_session(&target, options, command.as_deref()));
@@ -78,7 +78,7 @@ async fn run_session(target: &Target, options: &Options, command: Option<&str>) 
     if options.agent {
         match ports::agent::of_environment() {
             Ok(socket) => session.forward_agent(socket),
-            // As with OpenSSH, the command runs without it.
+            // As with OpenSSH, the command then runs without agent forwarding.
             Err(failure) => eprintln!("warning: {}", failure.message),
         }
     }
@@ -104,7 +104,7 @@ async fn run_session(target: &Target, options: &Options, command: Option<&str>) 
     let carry = join_all(tunnels);
     let exit = async {
         if options.no_command {
-            // Until Ctrl-C or the end of the connection, as ssh.
+            // Like ssh, wait until Ctrl-C or the end of the connection.
             session.closed().await;
             return Err(Failure::new("the connection to the machine is lost").code(255));
         }

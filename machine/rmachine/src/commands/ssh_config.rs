@@ -44,7 +44,7 @@ fn entry_of(machine: &Machine, program: &Path) -> Result<String, Failure> {
     let user = ssh::endpoint(machine)?.user;
     let known_hosts = machine.place.dir.join("known_hosts");
     if !machine_store::is_there(&known_hosts)? {
-        // The first connection pins the key of a machine that docker-machine made.
+        // For a machine that docker-machine created, the host key is pinned on the first connection.
         ssh::target(machine)?;
     }
     let key = ssh::current_key_path(machine)?;
@@ -138,7 +138,7 @@ pub(crate) fn proxy(context: &Context, args: &Proxy) -> Result<ExitCode, Failure
     // A thread may still wait for our stdin.
     runtime.shutdown_background();
     match relayed {
-        // ssh has left.
+        // The ssh client has exited.
         Err(error) if error.kind() == std::io::ErrorKind::BrokenPipe => {}
         other => other.map_err(|error| {
             Failure::because(format!("no ssh connection to `{}` at {}", args.name, target.address), &error)

@@ -79,7 +79,7 @@ pub(crate) fn run(context: &Context, args: &Status) -> Result<ExitCode, Failure>
     moved::follow_cluster(context, name);
     joined::refresh_cluster(context, name, Duration::ZERO);
     let mut seen = look(context, name)?;
-    // Without a leader, the request for the members would only wait.
+    // Request the member list only if fleet answers. Without a leader, the request would just wait.
     let fleet_answers =
         seen["Machines"].as_array().into_iter().flatten().any(|machine| machine["Fleet"] == true);
     if fleet_answers && !joined::refresh_cluster(context, name, LIMIT).is_empty() {
@@ -130,15 +130,15 @@ pub(super) fn look(context: &Context, name: &MachineName) -> Result<Value, Failu
     let leader = observation.leader();
     let Observation { quorum, members, statuses, unobserved, .. } = observation;
     let mut reports = Reports::fetch(&kv);
-    // Older managers have none, and silent ones are reported below.
+    // Ignore errors: older managers have no floating addresses, and managers that do not answer are reported below.
     let floating = addresses::list(&kv, |machine| reports.answered.contains(machine)).unwrap_or_default();
     let saved = backups::reports(&kv, |machine| reports.answered.contains(machine));
-    // All other machines would hold a request until they have a leader.
+    // Keep only the members that know the current leader. The others would hold a request until they have a leader.
     kv.retain(|machine| statuses.get(machine).is_some_and(|status| Some(status.leader) == leader));
     let mut problems = Vec::new();
     let fleet = match kv.fleet("/machines") {
         Ok(fleet) => fleet,
-        // Without the store there is no fleet either, and only one of the two is the cause.
+        // fleet cannot work while the store has no leader, so report only the store's problem.
         Err(_) if leader.is_none() => Value::Null,
         Err(failure) => {
             problems.push(format!("the fleet does not answer: {}", failure.message));
@@ -152,7 +152,7 @@ pub(super) fn look(context: &Context, name: &MachineName) -> Result<Value, Failu
         }
     }
     if !quorum.has_majority() && reports.has_expired_certificate {
-        // Recovering would be the wrong advice.
+        // Do not advise recovering the cluster, which is the wrong remedy for an expired certificate.
         problems.push(quorum.to_string());
     } else if !quorum.has_majority() {
         problems.push(format!("{quorum}: {}", moved::advice(context, &quorum)));
@@ -204,7 +204,8 @@ pub(super) fn look(context: &Context, name: &MachineName) -> Result<Value, Failu
         } else if state == Some(State::Stopped) && joined::membership_of(context, machine).is_some() {
             problems.push(format!("`{machine}` is stopped: turn it on, or `rmachine rm {machine}`"));
         } else if let Some(problem) = diagnosis.or_else(|| absence(name, machine, is_there, state)) {
-            // Without a majority `rm` is no way out, and what to start is said above.
+            // Without a majority, the advice to run `rm` would not help. The quorum problem above already says which
+            // machines to start.
             if quorum.has_majority() {
                 problems.push(problem);
             }

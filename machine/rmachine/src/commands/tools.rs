@@ -58,7 +58,7 @@ pub(super) fn for_cluster(context: &Context, program: &str, name: &MachineName) 
     let mut command = find(program)?;
     command.envs(cluster_variables(context, name, None)?);
     if std::env::var_os("FLEETCTL_REQUEST_TIMEOUT").is_none() {
-        // Emulated machines take their time.
+        // Emulated machines are slow to answer.
         command.env("FLEETCTL_REQUEST_TIMEOUT", "15");
     }
     Ok(command)

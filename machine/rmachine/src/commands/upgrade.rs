@@ -132,7 +132,8 @@ pub(crate) fn run(context: &Context, args: &Upgrade) -> Result<ExitCode, Failure
         *has_failed = result.is_err();
         result
     };
-    // Those that have the image are never turned off. They go first: an interrupted run may have left one with the lock.
+    // Machines that already have the new image are never turned off. They go first, because an interrupted run may have
+    // left one of them holding the restart lock.
     let is_new = |id: String| images.values().any(|(image, _)| image.id == id);
     let (same, other): (Vec<_>, Vec<_>) = machines
         .iter()
@@ -151,7 +152,7 @@ fn images_for(
     machines: &[&Machine],
 ) -> Result<BTreeMap<MachineName, (Image, ReleaseId)>, Failure> {
     let mut by_machine = BTreeMap::new();
-    // By architecture, and by whether it is the default image for real hardware.
+    // The key is the architecture, and whether the image is the default for real hardware.
     let mut images = BTreeMap::new();
     if args.image.len() > 1 {
         for (arch, image) in image::one_of_each(context, &args.image)? {

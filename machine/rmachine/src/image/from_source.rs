@@ -98,7 +98,7 @@ pub(super) fn warn_if_of_other_commit(context: &Context, image: &Image) {
 
 fn own_source() -> Result<&'static Path, Failure> {
     let hint = "install rmachine again with `cargo install --force`, or name a clone: `rmachine image build --source DIR`";
-    // Another user could recreate a source that was in /tmp.
+    // Check the owner, because another user could recreate a source directory that was in /tmp.
     let is_ours = |source: &Path| {
         fs::symlink_metadata(source)
             .is_ok_and(|metadata| [0, nix::unistd::geteuid().as_raw()].contains(&metadata.uid()))

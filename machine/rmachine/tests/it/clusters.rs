@@ -96,7 +96,7 @@ impl Demo {
             is_learner: false,
         };
         self.members.lock().expect("whole").insert(number, member);
-        // Where no member serves, nothing listens.
+        // A member that does not serve gets port 1, on which nothing listens.
         let port = if serves { self.serve(number) } else { 1 };
         let mut config = QemuConfig::new(text, id, "none");
         config.network = Network::Cluster;
@@ -184,7 +184,7 @@ fn answer(members: &Members, own: u64, request: &Request) -> (u16, String) {
         "/v3/cluster/member/remove" if majority => {
             let id = requested["ID"].as_str().and_then(|id| id.parse().ok()).unwrap_or_default();
             if id == own {
-                // A real member would answer while the others may still need its vote.
+                // A real member would accept its own removal, although the others may still need its vote.
                 return (400, json!({ "message": "a member was asked to remove itself" }).to_string());
             }
             members.remove(&id);
@@ -273,7 +273,7 @@ fn a_majority_is_not_taken_away_without_a_yes() {
     }
     demo.refused(&["rm", "a"], &["has no majority", "`rmachine rm -f a`"]);
     demo.refused(&["cluster", "recover", "demo", "--from", "a"], &["nothing to recover"]);
-    // Who does not serve may go, and then the other one as well.
+    // `c` does not serve, so it may be removed. After that, `a` may be removed as well.
     demo.here.ok(&["rm", "-y", "a", "c"]);
     assert_eq!(demo.voters(), ["b"]);
 }
@@ -333,7 +333,7 @@ fn a_member_without_its_disk_names_its_replacement() {
 
 #[test]
 fn status_names_no_stale_leader_and_sends_nothing_that_waits_for_one() {
-    // The members are 10, 11 and 12; these are the leaders that they name.
+    // The members' ids are 10, 11 and 12. `named` holds the id that each member reports as its leader.
     for (machines, named, leader, problem) in [
         (["a", "b!", "c!"], [12; 3], None, "1 of 3 kv members"),
         (["a", "b!", "c!"], [10; 3], None, "1 of 3 kv members"),

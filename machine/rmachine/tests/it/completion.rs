@@ -9,7 +9,7 @@ use crate::{Workstation, decode_output};
 fn offered(here: &Workstation, line: &str) -> String {
     let program = Path::new(env!("CARGO_BIN_EXE_rmachine"));
     let path = format!("{}:/usr/bin:/bin", program.parent().expect("its directory").display());
-    // bash hands over the part of the word behind its own word breaks.
+    // bash passes only the part of the word that follows the last word-break character.
     let current = line.rsplit([' ', ':', '=']).next().unwrap_or_default();
     let script = "source <(rmachine completion bash); COMP_LINE=$1 COMP_POINT=${#1}; compopt() { :; }
         _rmachine rmachine \"$2\" ''; printf '%s ' \"${COMPREPLY[@]}\"";

@@ -148,7 +148,8 @@ fn a_login_starts_the_marked_machines_with_their_clusters() {
     user.ok("rm -y dev");
     assert!(user.login_entries().is_empty());
 
-    // The attempt to start them has started their switch, which by itself waits a minute.
+    // The attempt to start the machines has started their switch. Left alone, the switch would exit only after a
+    // minute.
     let switch = user.here.store().join("clusters/demo/switch.sock");
     user.ok("rm -f a b");
     assert!(switch.exists());

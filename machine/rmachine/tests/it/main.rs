@@ -237,7 +237,7 @@ fn whatever_is_left_of_a_machine_is_listed_and_can_be_removed() {
     assert!(create.code == 1 && create.err.contains("rmachine rm -f broken"), "{}", create.err);
     here.ok(&["rm", "-y", "empty"]);
     for name in ["broken", "foreign"] {
-        // It may be a server that costs money, and this record all that leads there.
+        // The record may be our only reference to a server that still costs money.
         let refused = here.run(&["rm", "-y", name]);
         assert!(
             refused.code == 1 && refused.err.contains(&format!("rmachine rm -f {name}")),

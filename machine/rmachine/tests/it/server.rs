@@ -37,7 +37,8 @@ pub(crate) fn accept(
     std::thread::spawn(move || {
         for stream in listener.incoming().flatten() {
             let shared = Arc::clone(&shared);
-            // A client that does not like the certificate leaves; that is for the test to see.
+            // A client that rejects the certificate disconnects. The server ignores this, and leaves it to the test to
+            // notice.
             std::thread::spawn(move || shared.1(secure(stream, shared.0())?));
         }
     });

@@ -98,7 +98,7 @@ fn expect(stream: &mut impl io::Read, text: &str) {
 }
 
 fn body(stream: &mut BufReader<UnixStream>) -> String {
-    // A response has the shape of a request.
+    // The request parser can also read a response, which has the same structure.
     read(stream).expect("a response").body
 }
 
@@ -113,7 +113,7 @@ fn requests_reuse_connections_and_survive_one_that_died() {
     let mut stream =
         BufReader::new(user.send(&format!("GET /a HTTP/1.1\r\n\r\n{create}GET /dead HTTP/1.1\r\n\r\n")));
     assert!(body(&mut stream).starts_with("/a "));
-    // This driver shares nothing, so the request stays as it is.
+    // This driver shares no directories, so the request's bind mounts are not rewritten.
     assert!(body(&mut stream).starts_with(&format!("/containers/create {binds} ")));
     assert_eq!(body(&mut stream), "/dead  new");
     let is_reused =
@@ -129,7 +129,7 @@ fn streams_pass_at_once_and_each_half_closes_by_itself() {
     user.ok(&["use", "m1"]);
     for (path, head) in [("/attach", UPGRADED), ("/plain", "HTTP/1.1 200 OK\r\n\r\n")] {
         let mut stream = user.send(&format!("POST {path} HTTP/1.1\r\n\r\n12345"));
-        // A client that reads late, and through a buffer, still gets the head alone.
+        // Even if a client reads late and into a large buffer, its first read returns only the response's head.
         std::thread::sleep(Duration::from_millis(50));
         let mut buffer = [0; 4096];
         let count = stream.read(&mut buffer).unwrap();
@@ -182,7 +182,7 @@ fn the_context_comes_and_goes_and_leaves_the_configuration_as_it_was() {
     let for_act = user.home.path().join(".docker/run/docker.sock");
     UnixStream::connect(&for_act).expect("act finds the socket");
 
-    // Also from a shell with other variables.
+    // `rm` restores the configuration even when it runs with different environment variables.
     user.here.ok(&["rm", "-y", "m1"]);
     assert_eq!(config(), before);
     assert_eq!(docker(&["context", "ls", "-q"]), "default\noffice");

@@ -141,7 +141,7 @@ fn a_typing_error_in_the_last_name_leaves_the_first_alone() {
     here.create_none("m1");
     for action in ["start", "stop", "restart", "kill", "provision", "upgrade"] {
         let result = here.run(&[action, "m1", "m2"]);
-        // Nothing but this: no word of the first one.
+        // The output starts with the error about `m2`, so nothing was reported for `m1` before it.
         assert!(
             result.code == 1 && result.err.starts_with("Docker machine \"m2\" does not exist"),
             "{action}: {}",

@@ -151,7 +151,7 @@ fn usage_has_a_history(tab: &Tab<'_>) {
 }
 
 fn a_machine_is_killed(site: &Site, tab: &Tab<'_>) {
-    // Frees a machine for the instance on node3.
+    // Destroy the instance on node2, so that the instance on node3 has a free machine to move to.
     let instance_on = |node| {
         site.run(&format!("until fleetctl list-units --fields unit,hostname | grep -Po '^web@.(?=.*{node})'; do sleep 1; done"))
     };

@@ -40,7 +40,7 @@ fn nodes_return_at_new_addresses() {
     let Some(mut cluster) = Cluster::start(2, 1, settings()) else { return };
     run(&cluster, &["nodes", "before-loss"]);
     cluster.nodes.iter().for_each(|node| cluster.power_off(node));
-    // kubectl goes to the second address, which stays a manager's.
+    // kubectl connects to the second address, which still belongs to a manager after the move.
     for (node, host) in cluster.nodes.iter_mut().zip([2, 3, 1]) {
         node.address = [192, 168, 77, host].into();
         node.power_on();

@@ -12,7 +12,7 @@ const PACKAGES: [&str; 7] =
 /// Patterns for the end-to-end tests that never run.
 const SKIPPED: &[&str] = &[
     r"\[(Slow|Serial|Disruptive)\]",
-    // They would reach beyond the lab: by privileges, this computer's /tmp, or public registries.
+    // These tests would reach outside the lab through privileges, this computer's /tmp, or public registries.
     "PrivilegedPod",
     "SCTP",
     "HostPath",

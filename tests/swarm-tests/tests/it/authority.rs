@@ -23,7 +23,7 @@ fn a_root_rotation_reaches_every_node_and_keeps_secrets() {
         &format!("docker swarm join --token {old_token} {}", first.address),
         "does not match fingerprint",
     );
-    // Both managers are needed, and must now find each other by the new root alone.
+    // The quorum needs both managers, which must now authenticate each other with only the new root CA.
     second.kill("fleetd");
     second.wait_for("docker swarm ca", &root);
     worker.join(&second, "worker");

@@ -86,7 +86,7 @@ fn postgresql_keeps_every_row_and_a_web_service_every_request() {
         assert_eq!(node.must("docker volume ls -q"), "");
     }
 
-    // An operator's drain, with the key that the lock uses too.
+    // An operator drains the node. This drain is stored under the same key that the restart lock uses for its drains.
     let id = second.must("cat etc/machine-id");
     let tasks = format!("{CURL} https://{}:49153/fleet/v1/tasks/{id}", first.address);
     assert!(home.client.must(&tasks).contains("db.1"));
@@ -174,7 +174,7 @@ fn a_replica_waits_for_its_node_and_reports_a_move() {
     manager.must(&format!("{UPDATE} --label-add rmachine.volumes=wait db"));
     manager.must("docker node update --availability drain node2");
     waits("has availability drain");
-    // The client waits for the service, and must not take the note for a failure.
+    // The client waits for the service, and must not mistake the note about the volume for a failure.
     manager.must("docker service update --no-resolve-image --label-rm rmachine.volumes db");
     assert_eq!(manager.must(ERROR), "\"data stayed on node2 (volume data-1)\"");
     assert_eq!(manager.must(starts), "1");

@@ -64,7 +64,7 @@ fn the_first_machine_returns_as_a_worker_after_it_lost_its_disk() {
         swarm_tests::built("kvctl").display()
     );
     third.wait_for(&voters, "3");
-    // Raft takes a voter in a moment after the list has it.
+    // Raft starts to count a new voter shortly after the member list shows it.
     unlisted.wait_for("grep -o :2379 /etc/fleet/fleet.conf | wc -l", "3");
     for manager in [first, second, third] {
         manager.must(&format!("docker node update --label-add written=yes {}", manager.id()));

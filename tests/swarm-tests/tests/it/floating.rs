@@ -59,7 +59,8 @@ fn an_address_is_checked_served_shown_and_removed() {
     assert_eq!(client.must(&format!("{docker} node ls -q | wc -l")), "3");
     first.must(&format!("ip route get 192.168.77.49 | grep 'src {} '", first.address));
 
-    // Holding it writes nothing, a slow daemon keeps it, and it is restored if another program deletes it.
+    // Holding the address causes no writes to the store. A slow daemon keeps the address, and the address is restored
+    // if another program deletes it.
     managers[0].wait_for("docker service ls --format '{{.Replicas}}'", "3/3");
     let before = claims(&home);
     let index = home.store_status(first)["raftIndex"].clone();

@@ -28,7 +28,8 @@ fn machines_change_their_roles_leave_and_join_again() {
     first.wait_for(VOTERS, "2");
     once_accepted(&second, "docker node demote node1");
     first.wait_for(MANAGER_FILES, "0");
-    // It was created knowing no member but its own.
+    // The first machine must find the cluster after a reboot, although it was created with itself as the only known
+    // member.
     reboot(&first);
     first.wait_for(STATE, "active false");
     second.wait_for(ROLES, "node1 Ready\nnode2 Ready manager");

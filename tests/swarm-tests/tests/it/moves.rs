@@ -64,7 +64,7 @@ fn a_cluster_returns_at_new_addresses() {
     let ids = kvctl("member list | cut -d, -f1,3");
     let members = nodes[0].must(&ids);
 
-    // Each other's addresses, and then another subnet.
+    // First the nodes swap addresses, and then they move to another subnet.
     for (network, hosts) in [(77, [2, 1, 4, 3]), (88, [11, 12, 13, 14])] {
         power_cut(&mut nodes, network, &hosts);
         all_are_listed(&nodes, 3);
@@ -79,7 +79,7 @@ fn a_cluster_returns_at_new_addresses() {
     assert_eq!(nodes[3].must(&kvctl("get --print-value-only key")), "kept");
     assert_eq!(nodes[0].must(&ids), members);
 
-    // The demotion of a lost manager must spare the one that has its address.
+    // Demoting a lost manager must not affect another manager that has taken over its address.
     nodes[2].power_off();
     let address = nodes[2].address;
     nodes[1].renumber(address);

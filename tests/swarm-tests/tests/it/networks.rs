@@ -250,7 +250,8 @@ fn udp_crosses_the_mesh_and_follows_a_replaced_task() {
         let socket = UdpSocket::bind(("0.0.0.0", port)).unwrap();
         socket.set_read_timeout(Some(Duration::from_millis(300))).map(|()| socket).unwrap()
     };
-    // One flow throughout, to the node without a task; larger than a packet of the overlay.
+    // All rounds use the same UDP flow, which goes to the node without a task. The message is larger than one packet of
+    // the overlay.
     let client = worker.inside(|| bind(0));
     let message = [7; 3000];
     client.connect((manager.address, 5353)).unwrap();
@@ -332,7 +333,7 @@ fn a_silent_node_leaves_balancers_and_names_without_a_manager() {
     worker.wait_for(&answers("127.0.0.1:8080"), "web-1 web-2");
     let own = worker.must("docker exec $(docker ps -qf name=web) hostname");
 
-    // From now on no node can count as lost, and only the manager's kernel answers.
+    // With the manager's daemons gone, nothing can mark a node as lost. Only the manager's kernel is left to answer.
     manager.kill_daemons();
     manager.disconnect();
     // One of two connections goes to the silent node first.

@@ -35,7 +35,7 @@ fn an_update_outlives_its_client_and_a_power_cut_of_the_manager() {
     manager.must("fleetctl update --rollback w@");
     assert_eq!(worker.must(&running(902)), "4");
 
-    // A rollout is no way around the rule for a worker's units.
+    // A worker cannot use a rollout to get around the rule that it may not change units once the cluster has a secret.
     manager.must("echo x | docker secret create password -");
     worker.refuses("fleetctl update w@.service", "workers may not change units");
     assert!(manager.must("fleetctl cat w@").contains("sleep 902"));

@@ -137,7 +137,7 @@ impl Soak {
         let other = &self.nodes[(victim + 1) % 3];
         let on_all = |line| self.nodes.iter().for_each(|node| drop(node.must(line)));
         let meanwhile = || {
-            // It may be refused, and must do no harm.
+            // The update may be refused, but must do no harm.
             other.shell("timeout 5 docker service update -d --force --no-resolve-image pinned");
             sleep(duration);
         };
@@ -265,7 +265,7 @@ impl Soak {
 impl Drop for Soak {
     fn drop(&mut self) {
         for node in &self.nodes {
-            // The log goes where a failing test prints it from.
+            // Keep the end of the log after the disk is unmounted, so that a failing test can print it.
             shell(r#"log=$(tail -n 300 "$1/log"); umount -l "$1" || :; echo "$log" >"$1/log""#, node.dir());
         }
     }

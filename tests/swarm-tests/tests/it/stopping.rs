@@ -23,14 +23,14 @@ fn the_tasks_of_a_stopped_engine_end_before_they_are_replaced() {
     let Some(lab) = Lab::new() else { return };
     let [manager, worker] = lab.swarm();
     manager.must("docker node update --availability pause node1");
-    // Longer than it takes to give a node up.
+    // The task takes 7 seconds to stop, which is longer than the swarm takes to declare a node lost.
     manager.must(&format!("{CREATE} --restart-condition on-failure {}", database(&manager, 7)));
     manager.wait_for(WRITERS, "start");
     manager.must("docker node update --availability active node1");
     worker.stop_engine();
     manager.wait_for(WRITERS, "start stop start");
 
-    // Nothing could replace the tasks of the only manager.
+    // The only manager's tasks keep running when its engine stops, because nothing could replace them.
     let container = manager.must("docker ps -q");
     manager.stop_engine();
     manager.start_engine();
@@ -87,14 +87,14 @@ fn a_clusters_machine_waits_for_its_containers_when_it_goes_down() {
     let [node] = cluster(&lab);
     let engine = node.must("tr '\\0' ' ' </proc/$(cat /run/docker.pid)/cmdline");
     let dir = node.dir().display();
-    // The engine must ask for more time than this.
+    // `TimeoutStopSec` is too short for the containers, so the engine must request an extension.
     let settings = format!(
         "[Service]\nExecStart=\nExecStart={engine}\nEnvironment=PATH={dir}/bin\nStandardOutput=append:{dir}/log\nTimeoutStopSec=3"
     );
     std::fs::write(node.dir().join("host/units/docker.service"), format!("{UNIT}{settings}")).unwrap();
     node.stop_engine();
     node.must("systemctl daemon-reload && systemctl start docker");
-    // Longer than the units have together.
+    // The containers take longer to stop than the shutdown deadline that the units share.
     node.must(&format!("{CREATE} {}", database(&node, 9)));
     node.must(&format!("docker run -d --stop-timeout 60 {}", database(&node, 11)));
     node.wait_for(WRITERS, "start start");

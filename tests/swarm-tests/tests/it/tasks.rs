@@ -113,7 +113,7 @@ fn a_private_image_is_pulled_with_the_services_credentials() {
     if installed("docker-registry").is_none() {
         return must_run::skip("no docker-registry in PATH");
     }
-    // The lab's engines do not pull.
+    // The lab's engines normally do not pull images, so start this engine through a wrapper that allows pulls.
     let engine = tempfile::NamedTempFile::new().unwrap().into_temp_path();
     let script = format!(
         "#!/bin/sh\nunset DOCKER_SERVICE_PREFER_OFFLINE_IMAGE\nexec '{}' \"$@\"",

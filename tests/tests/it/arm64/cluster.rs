@@ -57,7 +57,7 @@ fn a_mixed_cluster_places_by_architecture_and_survives_a_loss() -> Result<()> {
     let why = cluster.fleetctl(&["why", "arm.service"])?;
     ensure!(why.contains("2 lack arch=arm64"), "{why}");
 
-    // From now on, nothing is stored without the arm64 member.
+    // Once this machine is lost, the store needs the arm64 member for its quorum.
     let lost = cluster.machine_of("x86.service").context("the unit has no machine")?;
     let left = if lost == "a" { "b" } else { "a" };
     cluster.kvctl(&["put", "/before", "kept"])?;

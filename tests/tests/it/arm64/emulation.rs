@@ -59,7 +59,7 @@ fn one_setting_runs_and_builds_arm_images() -> Result<()> {
     let refused = format!("{:?}", run());
     ensure!(refused.contains("rmachine set --emulate"), "{refused}");
 
-    // After a boot without the setting, so that only the image has mounted binfmt_misc.
+    // Run the installer after a boot without `--emulate`, when only the image itself has mounted binfmt_misc.
     on(&here, "m", "docker rm -f kept")?;
     here.rmachine(&["restart", "m"])?;
     ensure!(run().is_err(), "the emulators are back");

@@ -22,7 +22,7 @@ fn a_machine_runs_containers_builds_shares_a_directory_and_stops() -> Result<()>
         "docker import arm64/root.tar box; docker import --platform linux/arm/v7 armhf/root.tar box32",
     )?;
 
-    // A failed step does not hide the later ones: a boot is slow.
+    // Run all steps even if one fails, because booting again for another run is slow.
     let steps = [
         is_confined(&here, "box"),
         is_confined(&here, "--platform linux/arm/v7 box32"),

@@ -40,7 +40,8 @@ fn a_bad_disk_is_named_and_repaired_and_a_hung_kernel_is_reset() -> Result<()> {
     step("out of service", || is_out_of_service(site, computer))?;
     step("the dashboard", || dashboard_shows(site, FAILED))?;
     step("the repair", || {
-        // Real damage, beside the mark. A later replay of the journal would undo it.
+        // So far the file system is only marked as faulty, so add real damage. Replay the journal first, because a
+        // later replay would undo the damage.
         ran(Command::new("e2fsck").args(["-y", "-E", "journal_only"]).arg(computer.disk(0)))?;
         let mut debugfs = Command::new("debugfs");
         ran(debugfs.args(["-w", "-R", "set_inode_field /lib links_count 77"]).arg(computer.disk(0)))?

@@ -81,7 +81,7 @@ fn story(here: &Workstation, controller: &str, observe: impl Fn() -> Result<Seen
     fs::remove_file(here.store().join("secret"))?;
     ensure!(!run(here, "inspect a")?.contains(PASSWORD));
 
-    // As if it had been installed, and its system hung.
+    // Edit the record to imitate a computer that was installed and whose system now hangs.
     let path = here.machine_dir("a").join("config.json");
     let mut record: Value = serde_json::from_slice(&fs::read(&path)?)?;
     record["Progress"] = "done".into();

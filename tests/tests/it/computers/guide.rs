@@ -43,7 +43,8 @@ fn three_empty_computers_become_a_cluster_that_outlives_its_parts() -> Result<()
     let unit = cluster.unit_file("hello.service", "[Service]\nExecStart=/bin/sleep 1d\n")?;
     step("a unit", || cluster.fleetctl(&["start", &unit]).map(drop))?;
 
-    // Without a boot server, OVMF spins for over three minutes before it tries the disk. SeaBIOS keeps its order.
+    // Without a boot server, OVMF spins for over three minutes before it tries the disk. The computer with SeaBIOS
+    // keeps its boot order.
     computers[1..].iter_mut().for_each(Computer::put_disk_first);
     lan.connect_workstation(false)?;
     step("power cut", || {

@@ -36,7 +36,7 @@ impl Site {
             .stdout_if_ok("ssh-keygen")?;
         ensure!(test_kit::has("chronyd"), "there is no time server");
         let mut chronyd = lan.on_router("chronyd");
-        // With -x, it leaves this computer's clock alone.
+        // With `-x`, chronyd leaves this computer's clock alone.
         chronyd.args(["-x", "-d", "-u", "root", "local stratum 3", "allow", "cmdport 0", "bindcmdaddress /"]);
         chronyd.arg(format!("pidfile {}", here.store().join("chronyd.pid").display()));
         Ok(Self { here, lan, key, _time_server: Daemon::spawn(&mut chronyd)? })

@@ -106,7 +106,7 @@ impl Story {
         step("service without the kernel", || self.serves())?;
         step("the watchdog has reset it", || self.is_whole(computers))?;
         step("no other restart", || {
-            // One for each after the power cut, one for the repair, and one by the watchdog.
+            // Each computer booted once after the power cut. The repair and the watchdog each caused one more boot.
             let all: usize = computers.iter().map(boots).sum();
             ensure!(all == 5 && boots(holder) > 1, "{all} boots");
             Ok(())
@@ -136,7 +136,7 @@ impl Story {
     fn serves(&self) -> Result<()> {
         let before = self.keys().len();
         eventually("the service answers", LIMIT, || is_served(FLOATING))?;
-        // The first may have begun before the fault.
+        // Wait for two writes, because the first may have begun before the fault.
         eventually("the store takes writes", LIMIT, || self.keys().len() >= before + 2)
     }
 

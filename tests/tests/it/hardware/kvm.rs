@@ -73,8 +73,9 @@ impl<'a> Laptop<'a> {
              -netdev user,id=net,restrict=on,net=192.168.77.0/24,hostfwd=tcp:127.0.0.1:{port}-:22"
         );
         let mut qemu = Command::new("qemu-11");
-        // `isolcpus` keeps guests off CPU 0. Whenever another CPU restores its FPU, QEMU rewrites without a lock the word of
-        // CPU 0 that says whether nested paging is on. A guest there then ends up with the host's registers, and hangs.
+        // `isolcpus` keeps guests off CPU 0. Whenever another CPU restores its FPU state, QEMU rewrites one of CPU 0's
+        // state words without a lock. That word says whether nested paging is on. A guest on CPU 0 then ends up with
+        // the host's registers, and hangs.
         qemu.args([
             "-append",
             "root=/dev/nvme0n1 rootwait rw console=ttyS0 quiet no_timer_check tsc=reliable mitigations=off \

@@ -14,7 +14,7 @@ const B115200: u32 = 0x1002;
 fn the_image_of_the_newest_toolchain_boots_with_the_right_console_speed() -> Result<()> {
     let image = Release::find()?.dir().with_file_name("vm-newest-toolchain");
     let here = Workstation::new()?;
-    // Its programs are not optimised.
+    // The timeout is long, because this image's programs are not optimised.
     here.rmachine(&["create", "--timeout=600", "--qemu-image", &image.to_string_lossy(), "m"])?;
 
     ensure!(speed_code(&here)? == B115200);

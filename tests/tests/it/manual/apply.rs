@@ -79,7 +79,7 @@ impl Bucket {
 
 impl Drop for Bucket {
     fn drop(&mut self) {
-        // It may never have started.
+        // The S3 server may never have started.
         let _ = Command::new("sh").args(["-c", "kill -9 $(cat s3/pid)"]).current_dir(&self.dir).output();
     }
 }

@@ -42,7 +42,7 @@ fn the_examples_of_the_manual_have_their_effect() -> Result<()> {
     ran(running.copier("scp").args(files).arg("core@127.0.0.1:/tmp"))?.stdout_if_ok("scp")?;
     running.ssh("cd /tmp && sudo sh -ex effects.sh >&2")?;
 
-    // hardened-ssh.bu
+    // Check the effects of `hardened-ssh.bu`.
     let started = || running.ssh("systemctl show -p MainPID app");
     let before = started()?;
     ensure!(running.as_user("deploy", "echo free")?.stdout_if_ok("deploy")?.is_empty());

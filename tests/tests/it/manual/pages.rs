@@ -116,7 +116,7 @@ impl Story {
             shell.args([SECONDS_PER_BLOCK, "bash", "-ec", &format!("exec 2>&1\n{}", block.script)]);
             shell.env("SSL_CERT_FILE", hub.ca()).env("RMACHINE_KUBERNETES_DIR", &kubernetes);
             shell.envs(variables.iter().copied());
-            // Machines get the size that a reader's would.
+            // Machines get the default size, as they would for a reader of the manual.
             shell.env_remove("QEMU_MEMORY").env_remove("QEMU_CPU_COUNT");
             let printed = ran(shell.current_dir(here.home().join("empty")))?.stdout_if_ok(&location)?;
             println!("---- {location}\n{printed}");

@@ -49,7 +49,7 @@ impl Namespaces {
         let lab = Lab::new().context("nodes in namespaces need root and the built daemons")?;
         let site = Self { nodes: Vec::new(), lab, is_supervised, dir: tempfile::tempdir()? };
         let address = ["address", "add", "192.168.77.254/24", "dev", "switch"];
-        // Otherwise the bridge takes the address of one of its ports, and loses it with that node.
+        // Otherwise the bridge takes the MAC address of one of its ports, and loses it when that port's node goes away.
         let hardware_address = ["link", "set", "switch", "address", "02:00:00:00:00:fe"];
         for words in [address, hardware_address] {
             ran(site.client("ip").args(words))?.stdout_if_ok("ip")?;

@@ -48,7 +48,7 @@ fn a_capture_finds_no_plain_text_before_or_after_a_rotation() -> Result<()> {
     on("w", &format!("swarm join --token {} 203.0.113.1:2377", token.trim()))?;
     here.docker("m", &["stack", "deploy", "--resolve-image=never", "-c", &stack.to_string_lossy(), "shop"])?;
 
-    // Whether a word in a request from a container of `m` to a server on `w` shows in the capture.
+    // Sends `word` in a request from a container on `m` to a server on `w`, and returns whether the capture shows it.
     let is_visible = |client: &str, server: &str, word: &str| {
         let request = format!("exec {client} wget -qO- http://{server}/hostname?{word}");
         eventually(&request, TIMEOUT, || on("m", &request).is_ok())?;

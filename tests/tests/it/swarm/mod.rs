@@ -70,7 +70,7 @@ fn lone_machines_form_a_swarm_that_survives_faults() -> Result<()> {
     let running = "service ps -q -f desired-state=running shop_web";
     let tasks = on("m", running)?;
     here.as_root("w", "kill -9 $(cat /run/docker.pid)")?;
-    // The only manager takes the quorum with it.
+    // Stopping the only manager leaves the swarm without a quorum.
     here.as_root("m", "systemctl stop docker")?;
     ensure!(both_answer(), "the port does not serve without a manager");
     here.as_root("m", "systemctl start docker")?;
@@ -99,7 +99,7 @@ fn rmachine_follows_a_cluster_that_docker_changes() -> Result<()> {
         let output = std::process::Command::new("sh").args(["-c", &list]).output();
         output.is_ok_and(|it| it.stdout == b"a/host\nb/host\n")
     })?;
-    // The leader takes a machine that it sees first for a worker, and the client does not demote one of those.
+    // The leader initially lists a new machine as a worker, and the docker client does not demote a worker.
     eventually("both are managers", TIMEOUT, || {
         on("b", "node ls -q -f role=manager").is_ok_and(|ids| ids.lines().count() == 2)
     })?;

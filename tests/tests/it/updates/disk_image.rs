@@ -63,7 +63,7 @@ fn secure_boot_starts_the_metal_image_and_the_vm_image_says_why_it_stops() -> Re
     let config = tempfile::NamedTempFile::new()?;
     std::fs::write(&config, Config::default().text())?;
     let here = write_disk(&config.path().to_string_lossy())?;
-    // These variables hold Microsoft's keys, as computers do.
+    // These UEFI variables hold Microsoft's keys, as on real computers.
     let hardware = format!(
         "{NETWORK} -device virtio-blk-pci,drive=disk -global driver=cfi.pflash01,property=secure,value=on \
          -drive if=pflash,format=raw,readonly=on,file=/usr/share/OVMF/OVMF_CODE_4M.ms.fd \

@@ -93,7 +93,7 @@ fn wait_until_all_run(cluster: &Cluster, version: &str) -> Result<()> {
 }
 
 fn the_lock_protects_the_quorum(here: &Workstation) -> Result<()> {
-    // No FleetLock client may take the second of three members away.
+    // While one of three members is down, no FleetLock client may be allowed to restart a second member.
     here.rmachine(&["kill", "-f", "c"])?;
     let request = r#"hostos update lock-server 127.0.0.1:3333 >/dev/null 2>&1 & sleep 1
         curl -s -H 'fleet-lock-protocol: true' http://127.0.0.1:3333/v1/pre-reboot \

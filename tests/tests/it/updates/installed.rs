@@ -54,7 +54,8 @@ fn a_machine_installed_by_pxe_boots_from_its_disk_as_the_same_member() -> Result
     let disk = File::create(store.join(DISK))?;
     disk.set_len(2 << 30)?;
     install(here, &json!({ "install_disk": "/dev/sda" }), SCSI, "bootindex=2")?;
-    // A virtio disk is there when the boot looks for its state. It must leave that of the first installation alone.
+    // A virtio disk is already visible when the booting system looks for its state partition. The system must leave the
+    // first installation's state alone.
     install(
         here,
         &json!({ "install_disk": "/dev/vda", "install_again": 1 }),

@@ -46,7 +46,8 @@ fn open_whole_and_run_again(release: &str) {
     let recorded: BTreeMap<String, Vec<Value>> = recorded
         .map(|(unit, by_machine)| (unit.clone(), by_machine.as_object().unwrap().values().cloned().collect()))
         .collect();
-    // The archive has reports of its own: only an agent that has read the schedule writes its ledger.
+    // The archive already contains state reports, so they do not prove that the agents work. Wait for the ledgers,
+    // which an agent writes only after it has read the schedule.
     for ledger in machines[..3].iter().map(|machine| machine.socket.with_file_name("fleet/ledger.json")) {
         eventually("the agent has loaded units", TIMEOUT, || ledger.exists());
     }

@@ -42,7 +42,7 @@ impl Debian {
             eprintln!("    building the Debian guest (some minutes, once)");
             let _ = std::fs::remove_dir_all(&dir);
             std::fs::create_dir_all(&dir).with_context(|| format!("could not make {}", dir.display()))?;
-            // What the packages' scripts mount stays in a namespace of their own.
+            // Use a separate mount namespace, so that mounts made by the packages' scripts do not reach the host.
             let mut debootstrap = Command::new("unshare");
             debootstrap.args(["--mount", "debootstrap", "--variant=minbase"]);
             debootstrap.arg(format!("--include={PACKAGES}")).arg("trixie").arg(&root);
@@ -136,7 +136,7 @@ fn configure(root: &Path) -> Result<()> {
         "var/lib/cloud/seed/nocloud/network-config",
         "version: 1\nconfig:\n  - { type: physical, name: enp0s1, subnets: [{ type: dhcp4 }] }\n",
     )?;
-    // Sought among all clouds, cloud-init would wait much longer.
+    // Name the data source, because cloud-init would take much longer if it probed for every cloud.
     write("etc/cloud/cloud.cfg.d/90-source.cfg", "datasource_list: [ NoCloud, None ]\n")?;
     write("etc/fstab", "/dev/vda / ext4 defaults 0 1\n")?;
     // Without `--tls=false`, dockerd delays its start by 15 seconds to show a warning.

@@ -102,7 +102,8 @@ impl Machine for Debian {
             Ok(self.home.dir.join("share.sock").exists())
         })?;
         let mut qemu = self.spawn(&format!("{QEMU} {}", self.qemu_flags))?;
-        // Polling the engine would slow the guest. Its socket listens before the prompt, and long before it answers.
+        // Wait for the login prompt, because polling the engine would slow the guest. The engine's socket listens
+        // before the prompt appears, and long before the engine answers.
         self.wait_for("the peer's login prompt", || {
             ensure!(qemu.child.try_wait()?.is_none(), "the peer's QEMU has ended");
             let console = fs::read(self.home.dir.join("console.log")).unwrap_or_default();

@@ -105,7 +105,7 @@ pub(crate) fn check_options(
         merge_settings(&mut settings, &user);
     }
     let read = engine_options::parse(settings.to_string().as_bytes());
-    // Variables of this workstation are not the machine's.
+    // Pass no environment variables, because this workstation's variables do not apply on the machine.
     let config = read.and_then(|settings| EngineConfig::new(&settings, &|_| None));
     config.map(drop).map_err(|problem| Failure::new(format!("the engine would not start: {problem}")))
 }

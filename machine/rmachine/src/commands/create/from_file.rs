@@ -118,7 +118,7 @@ pub(crate) fn gets_our_image_by_default(kind: &dyn DriverKind) -> bool {
 pub(crate) fn check(context: &Context, args: &Create, name: &MachineName) -> Result<bool, Failure> {
     let kind = drivers::find(&args.driver)?;
     if kind.bare_metal().is_some() {
-        // Its further checks would wait for the computer.
+        // Only configure a bare-metal driver, because its other checks would wait for the computer.
         let place = machine::directory(&context.store, name, Uuid::new_v4());
         kind.configure(&prepare::request(&ThisWorkstation { context, args }, kind, &place)?)?;
         return Ok(false);

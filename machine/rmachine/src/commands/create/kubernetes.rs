@@ -81,12 +81,12 @@ pub(super) fn size(
     let flags = &args.driver_flags.matches;
     let is_given =
         |id: &str| flags.value_source(id).is_some_and(|source| source != ValueSource::DefaultValue);
-    // Drivers have flags of their own for the same, such as `--qemu-memory`.
+    // Drivers have their own flags for the same settings, such as `--qemu-memory`.
     let is_open = |word: &str| !flags.ids().any(|id| id.as_str().contains(word) && is_given(id.as_str()));
     size.memory = size.memory.or(is_open("memory").then_some(DEFAULT_MEMORY));
     let is_manager = args.names.iter().take(args.manager_count()).any(|it| it == name.as_str());
     let competing = if is_manager { args.manager_count() } else { args.names.len() };
-    // Virtual CPUs that wait for a real one are slower than fewer.
+    // A second virtual CPU slows the machine down if it has to wait for a physical CPU.
     let has_spare = std::thread::available_parallelism().is_ok_and(|cpus| cpus.get() >= 2 * competing);
     size.cpus = size.cpus.or((has_spare && is_open("cpu")).then_some(2));
     Ok(size)
@@ -113,7 +113,7 @@ pub(super) fn check(
         let sizes = prepared.iter().filter_map(|it| it.machine.driver.resources().ok());
         capacity::check_memory(sizes.map(|(_, next)| u64::from(next.memory)).sum());
     }
-    // That of a host that exists already is known only after the login.
+    // The architecture of an existing host is known only after logging in to it.
     let known = prepared.iter().filter(|it| it.machine.kind.info().scope == Scope::Machine);
     let mut arches: BTreeSet<Arch> = known.map(|it| it.machine.driver.arch()).collect();
     let Some(request) = request else {
@@ -152,7 +152,7 @@ pub(super) fn finish(
         return setup::add_nodes(context, &name, names).map(|()| ExitCode::SUCCESS);
     };
     setup::install(context, &name, request, args.ready_limit().max(setup::STEP_TIMEOUT))?;
-    // Pods run what `docker build` builds only if docker talks to one of the machines.
+    // Pods can run an image from `docker build` only if the docker client uses one of the cluster's machines.
     let first = &names[0];
     match locked(context, first).and_then(|(machine, _lock)| socket::select(context, &machine)) {
         Ok(()) => {

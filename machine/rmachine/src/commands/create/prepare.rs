@@ -40,7 +40,7 @@ pub(super) fn left_to_create(
     let cluster = args.cluster_name().map(|name| cluster::find(context, &name)).transpose()?.flatten();
     for name in names {
         if !context.store.has(name)? || context.store.is_unrecorded(name) {
-            // A cluster remembers whom it waits for.
+            // A machine without a record may still be listed by its cluster as an incomplete member.
             let member = cluster.as_ref().and_then(|cluster| cluster.members.get(name));
             unfinished |= member.is_some_and(|member| !member.complete);
             continue;
@@ -125,7 +125,8 @@ pub(crate) fn prepare_from(
     }
     let is_bare_metal = kind.bare_metal().is_some();
     if !resumed || is_bare_metal {
-        // The driver may check the free space there. A refused create leaves nothing else.
+        // The driver may check the free space in the store's directory. If the create is refused, this directory is all
+        // that it leaves behind.
         context.store.make_dir(context.store.root())?;
         machine.driver.check(&Session {
             place: &machine.place,
@@ -137,7 +138,7 @@ pub(crate) fn prepare_from(
     check_arch(args, &machine, resumed)?;
     super::takeover::check(context, args, &machine)?;
     if is_bare_metal || !machine.driver.arch().is_amd64() {
-        // The check has found out the computer or the architecture, which a resumed create relies on.
+        // Record the computer or the architecture that the driver's check found, because a resumed create needs it.
         machine.record.driver = machine.driver.data();
     }
     Ok(Prepared { machine, printer, login_key, resumed })

@@ -65,7 +65,7 @@ pub(super) fn check(context: &Context, args: &Create, machine: &Machine) -> Resu
     }
     let is_external = drivers::BUILT_IN.iter().all(|kind| kind.info().name != args.driver);
     if args.hostos && !args.yes && is_external && has_other_system(machine) {
-        // Nothing shows for certain that such a driver has created its server.
+        // With an external driver, we cannot be sure that the server is newly created.
         let loss = format!(
             "`--hostos` erases the system disk of the server that `{}` provides for `{name}`",
             args.driver
@@ -86,7 +86,7 @@ pub(super) fn run(
     if !args.hostos || !has_other_system(machine) {
         return Ok(());
     }
-    // The new system may accept no other key.
+    // Flush the keys to disk first, because they may be the only keys that the new system accepts.
     sync_keys(context, &machine.place.dir)?;
     let endpoint = ssh::endpoint(machine)?;
     let address = socket_address(&endpoint.host, endpoint.port)?;
@@ -183,7 +183,8 @@ impl Request for Takeover<'_> {
     }
 
     fn note_uptime(&self, uptime: Duration) -> Result<(), DriverError> {
-        // Some plugins can be pointed to a server that exists. It is neither erased unasked, nor removed after a refusal.
+        // Some plugins can be pointed to an existing server. Mark such a server, so that it is neither erased without
+        // confirmation nor removed after a refusal.
         let created = OffsetDateTime::parse(&self.machine.record.created, &Rfc3339);
         let is_new = created.is_ok_and(|created| OffsetDateTime::now_utc() - created >= uptime);
         if is_new || is_existing_host(self.machine) {

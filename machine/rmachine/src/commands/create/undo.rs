@@ -35,7 +35,7 @@ pub(super) fn undo(context: &Context, mut machine: Machine, mut failure: Failure
     let removed = machine.remove_resources(&Cancel::default());
     let gone = removed.and_then(|()| Ok(context.store.remove(&name)?));
     if let Err(left) = gone {
-        // A repeated create may have failed at this very removal.
+        // Do not report the same error twice: a repeated create may itself have failed at this removal.
         if left.message != failure.message {
             failure.message.push_str(&format!("\nerror: `{name}` is not removed: {}", left.message));
         }

@@ -52,7 +52,7 @@ fn judge(state: State, reports: &[Report], is_member: bool) -> Status {
         match report {
             Report::Failed(failure) => failed = Some(failure),
             Report::Warning { message } => warning = format!(" Its last warning: {message}"),
-            // What went wrong before that did not keep it from running.
+            // Forget earlier problems, since they did not keep the machine from becoming ready.
             Report::Ready { .. } => (warning, shut_down, failed) = Default::default(),
             other => shut_down = matches!(other, Report::Stopping { .. }),
         }
@@ -61,7 +61,7 @@ fn judge(state: State, reports: &[Report], is_member: bool) -> Status {
         let status = status(Health::Failed).because(&failure.message).remedy(&failure.hint);
         return if state == State::Stopped { status.cured_by(PowerAction::Start) } else { status };
     }
-    // A cluster misses a member, however it was stopped.
+    // A cluster member that is off counts as failed, even if it was stopped on purpose.
     let off = if is_member { Health::Failed } else { Health::Idle };
     match state {
         State::Stopped if !shut_down => {

@@ -45,7 +45,7 @@ impl Distribution {
         let dockers = format!("docker-{name}-plugin");
         let package = match (self, name) {
             (Self::Other, _) => return self.install(&dockers),
-            // Its `docker-compose` is version 1.
+            // Ubuntu's `docker-compose` package is version 1.
             (Self::Ubuntu, "compose") => "docker-compose-v2".to_owned(),
             _ => format!("docker-{name}"),
         };

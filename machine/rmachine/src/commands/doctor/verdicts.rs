@@ -305,7 +305,8 @@ fn networks(facts: &Facts) -> Vec<Verdict> {
             all.push(verdict(Level::Warning, "network", detail, remedy));
         }
     }
-    // A route to all of 10.0.0.0/8 is common, and does not suggest that these hosts exist.
+    // Ignore wide routes. A route to all of 10.0.0.0/8 is common, and does not suggest that any host has one of the
+    // addresses that QEMU hides.
     if let Some(route) = facts.routes.iter().find(|it| it.prefix_len() >= 16 && overlaps(it, &USER_NETWORK)) {
         let detail = format!(
             "QEMU's network hides 10.0.2.2, 10.0.2.3 and 10.0.2.15 of this workstation's route to {route}"

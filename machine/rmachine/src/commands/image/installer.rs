@@ -41,7 +41,7 @@ pub(super) fn run(context: &Context, args: &Installer) -> Result<(), Failure> {
     }
     check_replaceable(&args.output, args.force)?;
     let failed = |error: &dyn std::error::Error| Failure::because(format!("could not write {name}"), error);
-    // Otherwise only the installation would find that a disk cannot store them.
+    // Check now that a disk can store the kernel arguments. Otherwise the problem would only show during installation.
     let installed = BootState { append: args.append_karg.clone(), ..BootState::new(Slot::A) };
     installed.to_sector().map_err(|error| failed(&error))?;
     let image = image::choose_installer(context, args.image.as_deref(), args.arch)?;

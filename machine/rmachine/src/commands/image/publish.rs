@@ -123,7 +123,7 @@ fn release(context: &Context, args: &Addition) -> Result<(Release, Arch), Failur
     let image = image::choose(context, args.image.as_deref(), args.arch)?;
     let arch = image::arch_of(&image)?;
     let Some(version) = &args.as_version else { return Ok((release_of(&image)?, arch)) };
-    // For /etc/os-release, which is part of the root.
+    // /etc/os-release is part of the root image, so the machine corrects its version at boot from this kernel argument.
     let cmdline = format!("{} rmachine.version={version}", image.manifest.cmdline);
     let manifest = Manifest { version: version.to_string(), cmdline, ..image.manifest };
     let text = serde_json::to_string_pretty(&manifest).expect("a manifest is plain JSON") + "\n";

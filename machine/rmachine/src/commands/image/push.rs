@@ -56,7 +56,7 @@ pub(super) fn run(context: &Context, args: &Push) -> Result<std::process::ExitCo
         names.extend(
             cluster::managed_machines(context, &of_cluster.name)?.into_iter().map(|it| it.record.name),
         );
-        // A worker that joined by itself and is off is no error.
+        // Workers that joined by themselves are skipped without an error if they are off.
         let all = cluster::all_machines(context, &of_cluster.name)?;
         let others: Vec<_> =
             all.into_iter().filter(|it| !names.contains(&it.record.name) && it.url().is_ok()).collect();
@@ -64,7 +64,7 @@ pub(super) fn run(context: &Context, args: &Push) -> Result<std::process::ExitCo
     }
     names.sort();
     names.dedup();
-    // A name that is not there is reported once, before anything is sent.
+    // A missing image is reported once, before anything is sent.
     let ids = ids(&mut Command::new("docker"), &args.images)?;
     let archives = Archives::default();
     let code = each(&names, |name| push(context, name, args, &ids, &archives))?;
@@ -145,7 +145,7 @@ fn save(
 }
 
 fn send(reach: &Reach, saved: &Saved, timeout: Duration, printer: &Printer) -> Result<(), Failure> {
-    // Without the list, as when an image was removed meanwhile, everything is sent.
+    // If the engine's layers cannot be listed, for example because an image was just removed, everything is sent.
     if let Some(selection) = saved.select(&layers_at(reach).unwrap_or_default()) {
         printer.step(&format!(
             "sending {} KiB; it has {} of the layers",
@@ -155,7 +155,7 @@ fn send(reach: &Reach, saved: &Saved, timeout: Duration, printer: &Printer) -> R
         if load(reach, timeout, Stdio::null(), |input| selection.write(input))? {
             return Ok(());
         }
-        // A layer was pruned meanwhile, or Docker has it only on top of other layers.
+        // The load failed. An omitted layer was pruned meanwhile, or Docker has it only on top of different layers.
     }
     printer.step(&format!("sending all {} KiB", saved.whole().size.div_ceil(1024)));
     if load(reach, timeout, Stdio::inherit(), |mut input| io::copy(&mut saved.whole(), &mut input).map(drop))?
@@ -177,7 +177,8 @@ fn load(
     let mut child = docker.spawn().map_err(|error| no_client(&error))?;
     let input = child.stdin.take().expect("it is piped");
     std::thread::scope(|scope| {
-        // It ends with its reader. If it fails earlier, the engine refuses the incomplete archive.
+        // The thread ends at the latest when `docker load` does. Its error is ignored, because the engine refuses an
+        // incomplete archive.
         scope.spawn(|| write(input));
         wait(&mut child, timeout).map(|status| status.success()).map_err(|error| no_client(&error))
     })
@@ -205,7 +206,7 @@ fn layers_at(reach: &Reach) -> Result<BTreeSet<String>, Failure> {
 /// to emulate that architecture. However, such an image is skipped if it would replace a native image of the same name.
 fn to_send(reach: &Reach, args: &Push, ids: &str, printer: &Printer) -> Vec<String> {
     let architecture = |line: &str| line.split_whitespace().nth(1).map(str::to_owned);
-    // The transfer reports an engine that does not answer.
+    // If the engine does not answer, the transfer will report the error.
     let Ok(arch) = output(client(reach).args(["version", "--format", "{{.Server.Arch}}"])) else {
         return args.images.clone();
     };
@@ -253,7 +254,7 @@ fn ids(docker: &mut Command, images: &[String]) -> Result<String, Failure> {
 }
 
 pub(crate) fn output(docker: &mut Command) -> Result<String, Failure> {
-    // A pipe would fill up before the client ends.
+    // Collect the output in a file, because a pipe would fill up before the client exits.
     let failed = |error: io::Error| Failure::because("could not keep the output of `docker`", &error);
     let mut printed = tempfile::tempfile().map_err(failed)?;
     let child = docker

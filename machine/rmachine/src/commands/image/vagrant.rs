@@ -51,7 +51,7 @@ fn append(archive: &mut tar::Builder<&mut File>, name: &str, bytes: &[u8]) -> io
     header.set_uid(0);
     header.set_gid(0);
     header.set_size(bytes.len() as u64);
-    // vagrant-libvirt tells a new disk from the one that it has uploaded by this time.
+    // vagrant-libvirt uses the modification time to distinguish a new disk from a disk that it has already uploaded.
     header.set_mtime(std::time::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs());
     archive.append_data(&mut header, name, bytes)
 }

@@ -88,7 +88,7 @@ impl Engine {
         let to = writer.child.stdin.take().expect("it is piped");
         let count = Arc::new(AtomicU64::new(0));
         let counter = Arc::clone(&count);
-        // It ends with either process.
+        // The thread ends when either process exits.
         let copier = thread::spawn(move || copy(from, to, &counter));
         let mut bytes = 0;
         let mut progressed = Instant::now();
@@ -108,7 +108,7 @@ impl Engine {
             thread::sleep(POLL_INTERVAL);
         }
         let copied = copier.join().expect("copying does not panic");
-        // The side that failed first has the reason.
+        // Begin with the process that failed first, because its error explains the failure.
         for process in if copied.is_ok() { [reader, writer] } else { [writer, reader] } {
             process.finish(self.timeout)?;
         }
@@ -138,7 +138,7 @@ impl Process {
 
 impl Drop for Process {
     fn drop(&mut self) {
-        // Usually it has ended already.
+        // Usually the process has already exited.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }

@@ -9,7 +9,7 @@ use machine_workstation::socket;
 use serde_json::Value;
 
 pub(super) fn confirm(machine: &Machine, share: &Directory, answer: Answer) -> Result<(), Failure> {
-    // A machine that is off, or whose engine is, must still be able to lose a directory.
+    // Ignore errors: unmounting must also work while the machine or its engine is off.
     let running = socket::query(machine, "/containers/json").unwrap_or_default();
     let users = running.as_array().into_iter().flatten().filter(|it| is_used(share, &mounted_by(it)));
     let names: Vec<&str> = users.filter_map(name).collect();

@@ -57,7 +57,7 @@ impl ClusterHost {
         let id = known.machine_id();
         let dir = self.context.store.cluster(&self.cluster).join("pxe").join(name.as_str());
         let login = login_keys(&self.context, &dir, &name)?;
-        // The root may have been rotated since the server started.
+        // The cluster's CA may have been rotated since the server started.
         authority::reach_manager(&self.context, &self.cluster);
         let ca = {
             let _lock = cluster::lock(&self.context, &self.cluster)?;
@@ -164,7 +164,8 @@ fn admit_at_own_address(
 ) -> Result<Ipv4Addr, Failure> {
     super::lan::check_reachable(cluster)?;
     let address = known.address.ok_or_else(|| Failure::new("the machine's address is unknown"))?;
-    // Its certificate will name the address. That of another worker may have been leased again.
+    // Refuse a manager's address, because the worker's certificate will name the address. Another worker's address is
+    // allowed, since DHCP may have leased it again.
     if let Some((manager, _)) = cluster.members.iter().find(|(_, it)| !it.worker && it.address == address) {
         return Err(Failure::new(format!("{address} is the address of the manager `{manager}`")));
     }

@@ -87,7 +87,7 @@ pub(super) fn serve(context: &Context, args: &Serve, stop: &AtomicBool) -> Resul
         );
         site = site.leasing(subnet);
     }
-    // Before any progress is printed, since sudo may prompt.
+    // Open the sockets before any progress is printed, since sudo may prompt.
     let open = |address| sockets::Sockets::open(address, args.http_port, args.proxy);
     let sockets = args.listen.map(open).transpose().map_err(Failure::new)?;
 
@@ -172,7 +172,7 @@ fn serve_switch(
 
     let served = wire::serve(site, stream, stop)
         .map_err(|error| Failure::because(format!("the switch of cluster `{name}` is gone"), &error));
-    // Without us the switch gives addresses to firmware as well.
+    // Once the marker is gone, the switch itself gives addresses to firmware again.
     let _ = std::fs::remove_file(&marker);
     if stop.load(Ordering::SeqCst) { Ok(()) } else { served }
 }

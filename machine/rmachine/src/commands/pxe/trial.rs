@@ -121,7 +121,7 @@ fn boot(
     let shown = || String::from_utf8_lossy(&fs::read(&console).unwrap_or_default()).into_owned();
     loop {
         let has_ended = !matches!(qemu.process.try_wait(), Ok(None));
-        // Ctrl-C reaches QEMU too, and perhaps first.
+        // Wait before checking for cancellation, because Ctrl-C may end QEMU before this process notices the signal.
         thread::sleep(POLL_INTERVAL);
         if stop.load(Ordering::SeqCst) || context.cancel().is_cancelled() {
             let _ = fs::remove_file(&console);
@@ -130,7 +130,7 @@ fn boot(
         if !has_ended {
             continue;
         }
-        // QEMU ends at a restart too.
+        // QEMU also exits when the machine restarts.
         let has_joined =
             known(context, cluster).iter().any(|it| it.mac == mac && it.progress == Progress::Joined);
         if !has_joined || !shown().contains("reboot: Restarting system") {
@@ -184,7 +184,7 @@ impl Qemu {
             .args(["-cpu", emulator::cpu(arch, kvm)])
             .args(firmware.into_iter().flat_map(|path| ["-bios", path]))
             .args(["-m", &memory.to_string(), "-display", "none", "-serial", "stdio"])
-            // Firmware that finds nothing to boot ends the machine, as a panic does.
+            // QEMU exits if the firmware finds nothing to boot, as it does after a kernel panic.
             .args(["-no-reboot", "-boot", "reboot-timeout=0", "-device", "virtio-rng-pci"])
             .args(["-netdev", &netdev, "-device", &card])
             // The socket's path is relative, since it must be short.

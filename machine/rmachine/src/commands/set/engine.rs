@@ -78,7 +78,7 @@ impl EngineFlags {
             ))
             .hint(format!("start it with `rmachine start {name}`"))),
             State::Paused => Err(paused(name)),
-            // Also with an engine that failed: this may be the repair.
+            // Proceed even if the engine has failed, because the new settings may repair it.
             _ => Plan::new(machine, options, extra.as_ref(), answer).map(Some),
         }
     }
@@ -107,7 +107,8 @@ impl EngineFlags {
             for name in removed {
                 remove(list, name, flag)?;
             }
-            // Values of one command do not replace each other, as with `create`.
+            // New values replace old ones. As with `create`, values given in the same command do not replace each
+            // other.
             list.retain(|old| !added.iter().any(|new| identity(new) == identity(old)));
             list.extend(added.iter().cloned());
         }

@@ -133,7 +133,7 @@ impl Plan {
     fn roll_back(&self, machine: &Machine, cause: Failure) -> Failure {
         let name = &machine.record.name;
         let mut failure = cause.within("the new settings are not applied");
-        // The session may be what broke.
+        // Open a new ssh session, because a broken session may have caused the failure.
         let restored = shell(machine).and_then(|shell| {
             let log = shell.root(&format!("journalctl -n 6 --no-pager -o cat -u {}", self.unit));
             failure.evidence = log.unwrap_or_default().lines().map(str::to_owned).collect();
@@ -154,7 +154,7 @@ impl Plan {
 fn changed(settings: Map<String, Value>, old: &Value, new: &Value) -> Value {
     let mut old = old.clone();
     let mut new = new.clone();
-    // A machine may have its keys and its port elsewhere.
+    // Leave these settings alone unless they change, because the machine may use other key paths or another port.
     for key in FIXED.into_iter().chain(["hosts"]) {
         if let (Some(old), Some(new)) = (old.as_object_mut(), new.as_object_mut())
             && old.get(key) == new.get(key)

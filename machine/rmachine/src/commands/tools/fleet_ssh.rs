@@ -61,7 +61,7 @@ fn without_dashes(words: &[String]) -> &[String] {
 fn flags<'a>(mut words: &'a [String], with_value: &[&str]) -> (Vec<(&'a str, &'a str)>, &'a [String]) {
     let mut flags = Vec::new();
     while let Some((word, rest)) = words.split_first() {
-        // As Go's programs take them, with one dash or two.
+        // As in Go programs, a flag may start with one dash or two.
         let Some(flag) = word.strip_prefix('-').filter(|flag| !flag.is_empty() && *flag != "-") else {
             break;
         };

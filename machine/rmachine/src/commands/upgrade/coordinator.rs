@@ -88,7 +88,8 @@ impl Coordinator {
 
     /// Releases the restart lock and undrains a machine whose restart has been cancelled.
     pub(super) fn abandon(&self, job: &Job<'_>) {
-        // It may never have had the lock; one that stays shows in `rmachine status`.
+        // Ignore errors: the machine may never have held the lock, and `rmachine status` shows a lock that is left
+        // behind.
         let _ = self.call(&Method::DELETE, &format!("/lock/{}", machine_id(job)), &());
     }
 

@@ -37,7 +37,7 @@ pub(super) fn upgrade(job: &mut Job<'_>) -> Result<(), Failure> {
     let reason = failure.message;
     job.printer.step(&format!("failed: {reason}"));
     job.printer.step(&format!("changing back to image {old}"));
-    // If this fails, the machine keeps the lock, which stops all others.
+    // If this fails, the machine keeps the restart lock, which keeps all other machines from upgrading.
     switch(job, &old).map_err(|worse| {
         worse
             .within(&format!("machine `{name}` gets ready neither with the new image nor with the old one"))

@@ -82,7 +82,8 @@ fn upload(job: &Job<'_>) -> Result<(), Failure> {
 /// the machine trusts the release without knowing the key that signed it.
 fn apply(job: &Job<'_>) -> Result<(), Failure> {
     let mut command = format!("hostos update apply {UPLOAD} --digest {}", job.release.digest);
-    // A machine may have updated itself past this program's image: only a named image may be older.
+    // A machine may have updated itself to a newer release than this program's image. Allow a downgrade only if the
+    // user named the image.
     if !job.args.image.is_empty() {
         command.push_str(" --allow-downgrade");
     }
@@ -90,13 +91,13 @@ fn apply(job: &Job<'_>) -> Result<(), Failure> {
         command.push_str(" --force");
     }
     if job.args.retry {
-        // It fails for a release that is not rejected.
+        // Ignore errors, because the command fails if the release was not rejected.
         let _ = run_as_root(&job.machine, &format!("hostos update allow {}", job.release));
     }
     let Err(failure) = output_as_root(&job.machine, &command, STEP_TIMEOUT) else { return Ok(()) };
     let error = failure.source().and_then(|source| source.downcast_ref::<CommandError>());
     let printed = error.map_or("", |error| error.stderr.as_str());
-    // Without an error of its own, the restart has cut the connection; the status will show what came of the command.
+    // If the command printed no error, the restart has cut the connection. The updater's status will show the outcome.
     printed.split_once("error: ").map_or(Ok(()), |(_, reason)| Err(Failure::new(reason)))
 }
 

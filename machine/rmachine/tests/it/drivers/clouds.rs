@@ -144,7 +144,7 @@ fn a_proxmox_machine_with_dhcp_is_found_by_its_guest_agent() {
     assert_eq!(mock.resources(), [""; 0]);
 
     mock.world().service.refuses_agent = false;
-    // Under docker-machine's name, progress is on stdout.
+    // When the program runs as `docker-machine`, it prints its progress on stdout.
     assert!(home.ok(&create).contains("the server runs at 127."));
     home.exercise("web");
     home.ok("start web");
@@ -241,7 +241,7 @@ fn an_existing_host_may_drop_the_first_login() {
     let listener = TcpListener::bind((address, 0)).unwrap();
     let port = listener.local_addr().unwrap().port();
     std::thread::spawn(move || {
-        // The first connection only checks the port.
+        // Drop two connections: the first only checks the port, and the second is the first login.
         for client in listener.incoming().flatten().skip(2) {
             let server = TcpStream::connect((address, Host::SSH_PORT)).unwrap();
             let replies = (server.try_clone().unwrap(), client.try_clone().unwrap());

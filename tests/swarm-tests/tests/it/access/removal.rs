@@ -33,7 +33,7 @@ fn a_removed_administrator_stays_out_and_the_last_one_gets_in() {
     let output = ana.must("rmachine cluster user rm prod cy 2>&1");
     assert!(output.contains("`node2` has not confirmed") && !output.contains("`node1`"), "{output}");
     ana.refuses("rmachine cluster user rm prod ana", "last administrator");
-    // This is what a restore does to these keys.
+    // Imitate a restore, which brings back the old list of users and drops the revocations.
     ana.must(&format!(
         "{ETCDCTL} put {KEY} <backup; {ETCDCTL} del --prefix /_coreos.com/fleet/join/revoked/"
     ));

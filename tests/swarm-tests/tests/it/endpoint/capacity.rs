@@ -39,7 +39,7 @@ fn containers_tasks_and_units_compete_for_the_same_memory() {
         eventually(&format!("{mebibytes} MiB are free"), || free() == Some(mebibytes));
     };
 
-    // Only what the endpoint placed counts: the other container could be a unit's.
+    // Only containers that the endpoint placed count, because a container such as `direct` could belong to a unit.
     node.must(&format!("docker create --name direct -m 7m {IDLE}"));
     client.must(&format!("docker run -d --name ant -m {share}m {IDLE}"));
     wait_until_free(total - share);

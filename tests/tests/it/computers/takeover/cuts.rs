@@ -12,7 +12,7 @@ fn without_the_workstation_the_old_system_returns_by_itself() -> Result<()> {
     let server = start()?;
     let before = head(&server.computer)?;
     let create = server.create("--yes --timeout 40");
-    // With this, our own program makes the jump.
+    // Pretend that systemd is old, so that our own program performs the kexec instead of `systemctl`.
     server.ssh("cd /usr/local/bin; echo 'echo systemd 239' >systemctl; chmod +x systemctl")?;
     step("connection, after the jump", || {
         let command = begin_until(&server, &create, "starting our system")?;

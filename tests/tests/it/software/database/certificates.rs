@@ -27,7 +27,7 @@ fn a_certificate_opens_only_the_store_and_only_until_it_is_revoked() -> Result<(
         ensure!(get(port).is_err_and(|it| !it.to_string().contains("Failed to connect")), "port {port}");
     }
 
-    // The key is /service/db/.
+    // The base64 key below is `/service/db/`.
     let watch = format!(
         r#"{curl} https://{address}:2379/v3/watch -d '{{"create_request": {{"key": "L3NlcnZpY2UvZGIv"}}}}'"#
     );

@@ -26,7 +26,7 @@ pub(super) fn of_member(site: &Machines, node: &str) -> Result<()> {
         issued(MEMBER_LIFE),
         MEMBER_LIFE,
     )?;
-    // fleetd acts on cert.pem, so that comes last.
+    // Write cert.pem last, because fleetd reacts to that file.
     let script = format!(
         "cd /var/lib/fleet/tls && printf %s '{cert}{key}' >identity.pem && printf %s '{key}' >key.pem && \
          printf %s '{cert}' >cert.pem"

@@ -43,7 +43,7 @@ fn machines_follow_their_file() {
     kill_at(&cloud, "", "joining cluster");
     apply(&cloud, "", "create manager b; create worker c");
 
-    // Two managers cannot restart, but three can.
+    // Upgrading restarts the managers, which keeps the quorum with three managers but not with two.
     cloud.configure(&format!("echo '# the next release' >> {}", cloud.path("hostbox").display()));
     assert!(cloud.ok("! rmachine apply --dry-run git/cluster.yaml").contains("cannot upgrade a"));
     edit(&cloud, "s/role: worker/role: manager/");
@@ -110,7 +110,7 @@ fn stacks_and_units_follow_their_files() {
     cloud.ok("eval \"$(rmachine env --shell sh a)\"; rmachine image push box --cluster prod");
     apply(&cloud, "", "update stack shop");
 
-    // A deploy that fails or takes too long is never taken for done.
+    // A deployment that fails or times out never counts as done.
     cloud.ok("echo second > git/password; rmachine apply --dry-run git/cluster.yaml | grep 'update stack'; echo first > git/password");
     let output = cloud.ok("! SECONDS_TO_SLEEP=902 rmachine apply -y --timeout 1 git/cluster.yaml 2>&1");
     assert!(output.contains("has not finished within 1 s"), "{output}");
@@ -237,7 +237,7 @@ machines:
     cloud.prints(from_empty, "`a` may be running in it");
     cloud.eventually("rmachine status --cluster prod");
 
-    // Only the workstation loses its way to `w`.
+    // `w` becomes unreachable from the workstation only.
     edit(&cloud, "/role: worker/d");
     cloud.configure("ip -n w route add blackhole 10.7.0.254");
     cloud.prints("! rmachine apply -y --prune git/cluster.yaml", "w is left alone");

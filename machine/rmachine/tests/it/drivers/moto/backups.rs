@@ -43,7 +43,7 @@ fn managers_keep_their_schedule_and_report_failures() {
 fn the_bucket_and_the_key_bring_back_a_lost_cluster() {
     let Some(cloud) = Cloud::start() else { return };
     let set = prepare(&cloud, WITH_WORKER);
-    // Names have whole seconds.
+    // Wait a second, because the time in a backup's name is in whole seconds.
     cloud.ok(&format!("{set}; {NOW}; sleep 1"));
     add_work(&cloud);
     the_work_is_there(&cloud);
@@ -182,7 +182,7 @@ fn the_work_is_there(cloud: &Cloud) {
 }
 
 fn the_schedule_keeps_two_of_each(cloud: &Cloud) {
-    // A user's own objects, which also push ours to the second page of a listing.
+    // Add the user's own objects to the bucket. They also push our backups to the second page of a listing.
     cloud.ok(&format!(
         "curl -sSf -X PUT -d mine -H 'Content-Type: text/plain' '{FILES}/0-[0-1000]' > /dev/null; {NOW}"
     ));

@@ -8,7 +8,7 @@ use super::rig::Cloud;
 fn a_cluster_is_closed_until_a_port_is_opened_and_follows_its_workstation() {
     let Some(cloud) = Cloud::start_with("hetzner.py") else { return };
     let prints = |script: &str, text: &str| cloud.prints(script, text);
-    // curl's exit code for a timeout.
+    // 28 is curl's exit code for a timeout.
     let is_dropped =
         |port: u16| cloud.ok(&format!("curl -so /dev/null -m 2 $(rmachine ip a):{port} || echo $?")) == "28";
     let create = format!(
@@ -33,7 +33,7 @@ fn a_cluster_is_closed_until_a_port_is_opened_and_follows_its_workstation() {
     );
     assert!(is_dropped(80));
     prints("rmachine cluster port add prod 80", "80/tcp is open to anywhere");
-    // Full packets cross the private network in both directions, although its MTU is below the overlay's.
+    // Full-size packets cross the private network in both directions, although its MTU is below the overlay's.
     cloud.eventually("curl -sfI -m 5 $(rmachine ip a)/busybox");
     cloud.ok(
         "curl -sSf -m 20 -H \"Long: $(printf %03000d 0)\" $(rmachine ip a)/busybox | cmp - /usr/bin/busybox",

@@ -16,7 +16,7 @@ fn an_image_is_uploaded_once_and_removed_by_gc() {
         assert_eq!(output.contains("uploading the image"), is_first, "{output}");
     }
     let tagged = "Filter.1.Name=tag-key&Filter.1.Value.1=rmachine";
-    // moto drops the tags of `RegisterImage`, which are the snapshot's.
+    // moto drops the tags of `RegisterImage`, so copy them from the snapshot, which has the same tags.
     let image =
         cloud.ec2("DescribeImages&Filter.1.Name=name&Filter.1.Value.1=rmachine-*", "imageId").remove(0);
     let [keys, values] = ["key", "value"].map(|part| cloud.ec2(&format!("DescribeSnapshots&{tagged}"), part));

@@ -99,7 +99,7 @@ fn a_rotation_ends_old_credentials_and_keeps_pods_and_backups() {
     let own_token = "kubectl exec idle -- cat /var/run/secrets/kubernetes.io/serviceaccount/token";
     cloud.eventually(&format!(r#"{get} -f -H "Authorization: Bearer $({own_token})""#));
 
-    // A workstation that has only logged in gets the keys for one command.
+    // A workstation that has only logged in borrows the Kubernetes keys for the duration of one command.
     cloud.ok("rmachine -s second cluster login $(rmachine cluster user add k ops --role admin)");
     cloud.eventually("rmachine -s second ssh a true; rmachine -s second ssh b true");
     cloud.ok(
@@ -155,7 +155,7 @@ fn an_upgrade_keeps_the_pods(cloud: &Cloud) {
 fn a_backup_is_restored(cloud: &Cloud) {
     cloud.ok("kubectl create secret generic before --from-literal=a=b; rmachine cluster backup k k.db");
     cloud.ok("kubectl create secret generic after --from-literal=a=b; rmachine cluster restore -y k k.db");
-    // From the API server's cache.
+    // With `resourceVersion=0`, the list comes from the API server's cache.
     let listed = cloud.ok("kubectl get --raw '/api/v1/namespaces/default/secrets?resourceVersion=0'");
     assert!(listed.contains(r#""before""#) && !listed.contains(r#""after""#), "{listed}");
     cloud.eventually("kubectl exec -n before-loss client -- wget -qO- web/cgi-bin/who");

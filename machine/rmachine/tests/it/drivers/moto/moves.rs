@@ -60,7 +60,7 @@ fn the_workstation_follows_its_machines_to_new_addresses() {
     each_machine_answers(&cloud);
     cloud.eventually(HEALTHY);
 
-    // Outside a cluster, only its ssh host key proves a machine.
+    // Outside a cluster, a machine can prove its identity only with its ssh host key.
     cloud.ok("rmachine cluster leave c");
     assert_eq!(cloud.ok("rmachine kvctl member list | cut -d, -f3 | sort | xargs"), "a b");
     cloud.configure("ip -n c address add 10.8.3.2/24 dev eth0");
@@ -106,7 +106,7 @@ fn create_cluster(cloud: &Cloud) {
     cloud.ok(
         "sed -i '/DriverName/s/generic/metal/' .rmachine/machines/a/config.json; rmachine ls | grep metal",
     );
-    // Without its records, the worker is one that has joined by itself.
+    // Delete the worker's records, so that it appears to have joined by itself.
     let path = cloud.path("home/.rmachine/clusters/home/cluster.json");
     let mut record: serde_json::Value = serde_json::from_slice(&std::fs::read(&path).unwrap()).unwrap();
     record["members"].as_object_mut().unwrap().remove("d");
@@ -121,7 +121,7 @@ fn renumber(cloud: &Cloud, hosts: &[(&str, u8)]) {
             "ip -n {name} address flush eth0; ip -n {name} address add 10.7.0.{host}/24 dev eth0"
         ));
     }
-    // A DHCP client announces its new address.
+    // Flush the ARP caches to imitate a DHCP client, which announces its new address.
     cloud.configure(
         "ip neighbour flush dev lan; for name in a b c d; do ip -n $name neighbour flush dev eth0; done",
     );

@@ -183,7 +183,7 @@ fn texts(xml: &str, element: &str) -> Vec<String> {
 
 impl Drop for Cloud {
     fn drop(&mut self) {
-        // Waiting closes its input, which ends every process in the namespaces.
+        // `wait` closes the holder's stdin, which ends every process in the namespaces.
         let _ = self.holder.wait();
         let pattern = format!("*/{}*", self.cgroup());
         let mut find = Command::new("find");

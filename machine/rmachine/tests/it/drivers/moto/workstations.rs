@@ -11,7 +11,7 @@ fn a_copied_storage_path_stays_in_step_and_workers_stay_in_their_role() {
     let Some(cloud) = Cloud::start_with("hetzner.py") else { return };
     let create = create_at_hetzner(&cloud);
     cloud.ok(&format!("rmachine {create} --hetzner-cluster-network --managers 1 a old"));
-    // As release 0.4.0 has left them.
+    // Put the cluster and the storage path into the state in which release 0.4.0 left them.
     cloud.ok("rmachine kvctl del /_coreos.com/fleet/admin/machines; rm .rmachine/clusters/prod/machines.json; cp -a .rmachine copy");
     cloud.ok(&format!("rmachine rm -y old; rmachine {create} --managers 0 w"));
     cloud.prints("rmachine -s copy status --cluster prod", "`old` was removed from cluster `prod`");
@@ -84,7 +84,7 @@ fn workers_stay_in_their_role(cloud: &Cloud) {
     cloud.ok("rmachine cluster cert issue prod db --prefix /apps/db/ > /dev/null");
     cloud.prints(&format!("! {put}"), "closed prefix");
 
-    // An older cluster.
+    // Imitate an older cluster, which lacks these keys.
     cloud.ok("rmachine kvctl del /_rmachine/cluster/confined-workers; rmachine kvctl del --prefix /_rmachine/closed/");
     cloud.ok(put);
     start("w", "before", &on_manager);

@@ -114,7 +114,7 @@ impl<'a> Holder<'a> {
             let body = fs::read_to_string(self.cloud.path(&format!("home/{}/body-{index}", self.name)))
                 .unwrap_or_default();
             let is_admitted = match line.split_once(' ').unwrap() {
-                // etcd's v2 has this status for "Not a file" too.
+                // etcd's v2 API also returns 403 for "Not a file".
                 ("403", _) if body.contains(r#""errorCode":102"#) => Some(true),
                 // Kubernetes has got the request, and judged this name.
                 ("401" | "403", _) => Some(body.contains("rmachine:user:")),
@@ -157,7 +157,7 @@ fn request(api: Api, base: &str, method: &str, pattern: &str) -> String {
     let path = pattern.replace("**", "*").replace('*', "absent");
     let prefix = match api {
         Api::Docker | Api::Engine if permit(Role::Read, Api::Docker, method, &path).is_ok() => "/v1.41",
-        // The engine refuses this version, instead of doing what was admitted.
+        // The engine refuses this API version, so a request that passes the access check has no effect.
         Api::Docker | Api::Engine => "/v1.1",
         _ if pattern.starts_with('/') => "",
         _ => "/fleet/v1/",

@@ -94,7 +94,7 @@ fn create_cluster(cloud: &Cloud) {
          --kubernetes --kubernetes-dir ../kubernetes --managers 1 --timeout 600 a w x",
         cloud.image()
     ));
-    // Workers may submit units until there is a secret.
+    // Create a secret, because workers may submit units as long as the cluster has none.
     cloud.eventually("rmachine ssh a 'echo a | docker secret create a -'");
     cloud.ok("rmachine ip a > manager; rmachine ip w > worker");
 }

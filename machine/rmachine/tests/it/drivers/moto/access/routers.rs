@@ -28,7 +28,7 @@ pub(super) fn check() {
 fn check_engine() {
     let text = source("engine/engined/src/api/routes.rs");
     let routes = some(text.lines().filter(|it| it.starts_with("    route!(")).map(quoted));
-    // The swarm's own router has the methods for which `*` stands.
+    // Skip routes with the method `*`, because the swarm's own router lists their actual methods.
     for route in routes.iter().filter(|route| route[0] != "*") {
         let path = route[1].replace("{name}", "*").replace("{path}", "*");
         assert_listed(Api::Docker, route[0], &format!("/{}", path.trim_matches('/')));
@@ -85,7 +85,7 @@ fn check_store() {
     for file in ["kv/kv-server/src/http.rs", "kv/kv-server/src/health.rs", "kv/kv-v2/src/lib.rs"] {
         for rest in some(source(file).split("\"/").skip(1)) {
             let path = format!("/{}", rest.split(['"', '{']).next().unwrap());
-            // These two are keys.
+            // These two strings are keys in the store, not routes.
             if !["/discovery", "/swarm"].contains(&path.as_str()) {
                 assert_begins_a_route(&[Api::Store, Api::Peers], "", &path);
             }
