@@ -366,11 +366,11 @@ impl Kv {
         let Request { method, target: path, body, .. } = request;
         let body = Some(String::from_utf8_lossy(&body).into_owned());
         let mut last = RequestError::NoFleet { cluster: self.name.clone() };
-        // It says more than the silence of another member.
+        // A 403 is kept separately, because it explains more than another member's failure to answer.
         let mut forbidden = None;
         let mut untried = self.machines.iter().filter_map(|(_, _, fleet)| fleet.as_deref());
         let limit = scaled(limit);
-        // A change goes to the next member only when the last request has ended.
+        // A read is hedged, but a change goes to the next member only after the previous request has ended.
         let delay = if method == Method::GET { scaled(HEDGE_DELAY) } else { limit * 2 };
         self.runtime.block_on(async {
             let mut pending = JoinSet::new();
@@ -396,7 +396,7 @@ impl Kv {
                         return Err(RequestError::Refused(message.to_owned()));
                     }
                     Ok((403, _, text)) => forbidden = Some(RequestError::answered(url, 403, &text)),
-                    // 405: a fleetd of an older image.
+                    // The fleetd of an older image may answer an unknown request with 405.
                     Ok((404 | 405, ..)) => return Err(RequestError::Unknown { path: path.clone() }),
                     Ok((status, _, text)) => last = RequestError::answered(url, status, &text),
                     Err(error) => last = error.into(),
@@ -515,7 +515,8 @@ pub fn retry<T>(limit: Duration, mut attempt: impl FnMut() -> Result<T, Failure>
             Err(failure) if start.elapsed() >= scaled(limit) => return Err(failure),
             Err(failure) => tracing::debug!(failure.message, "trying again"),
         }
-        // Each attempt costs a slow machine a handshake, so it gets as much time for the work that is awaited.
+        // Each attempt costs a slow machine a handshake. Pause for as long as the attempt took, to leave the machine
+        // time for the work that we are waiting for.
         std::thread::sleep(began.elapsed().clamp(RETRY_DELAY, LONGEST_RETRY_DELAY));
     }
 }

@@ -34,14 +34,14 @@ pub fn probe(context: &Context, cluster: &Cluster) -> BTreeMap<MachineName, Live
     let probe_one = &|name: &MachineName| {
         let machine = Machine::load(context, name).ok()?;
         if joined::membership_of(context, name).is_some() {
-            // Its driver has a short deadline for a connection.
+            // The driver of a joined machine has its own short connection timeout, so no separate probe is needed.
             let state = machine.state(STATE_TIMEOUT).ok();
             return Some((
                 name.clone(),
                 Liveness { machine, state, is_unreachable: state != Some(State::Running) },
             ));
         }
-        // A forwarded port accepts or refuses at once, whatever the machine does.
+        // Do not probe a forwarded port: it accepts or refuses at once, whatever the machine's state.
         let remote =
             if machine.driver.forwards().is_empty() { cluster::endpoint(&machine, KV_PORT) } else { None };
         let remote = remote.and_then(|address| address.parse().ok());

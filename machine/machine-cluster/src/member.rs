@@ -100,7 +100,7 @@ pub(crate) fn configure(
     match role {
         MemberRole::Manager => shell.write("/var/lib/fleet/tls/ca-key.pem", 0o600, ca.key.as_bytes())?,
         MemberRole::Worker => {
-            // It may have been a manager, and unreachable when it left.
+            // The machine may still have these files if it was once a manager and was unreachable when it left.
             shell.root("rm -f /var/lib/fleet/tls/ca-key.pem /etc/kv.env")?;
         }
     }
@@ -126,11 +126,11 @@ pub(crate) fn announce(
         (address, former, cluster.is_bootstrapped())
     };
     let role = plan.role(name);
-    // A worker may boot together with the first managers.
+    // A worker may boot together with the first managers, before there is a store to register in.
     if entry != Entry::Found && (has_store || role == MemberRole::Manager) {
         printer.step(&format!("joining cluster {}", plan.name));
         replace_store_member(context, &plan.name, name, address, role)?;
-        // What was on the disk of its old self opens nothing any more.
+        // Remove the machine's former id from the fleet, which invalidates the certificates on its old disk.
         if let Some(former) = former {
             eventually(context, JOIN_TIMEOUT, || Kv::of(context, &plan.name)?.remove_machine(former))?;
         }

@@ -28,10 +28,12 @@ pub(crate) fn deregister(
     let Some(mut record) = cluster::find(context, cluster)? else { return Ok(()) };
     let Some(member) = record.members.get(name).cloned() else { return Ok(()) };
     let others = record.members.keys().any(|other| other != name);
-    // Without a store that serves there is none to leave: the cluster is still being made, or was never.
+    // If the cluster was never bootstrapped and no member answers, there is no store to leave: the cluster is still
+    // being created, or its creation never finished.
     if others && (record.is_bootstrapped() || !observe(context, &record)?.statuses.is_empty()) {
         let id = joined::fleet_id(context, name, &member);
-        // The name of a machine that joined by itself may be another's in the store, where no name is a URL.
+        // If a machine joined by itself, its name may belong to another member in the store. Its peer URL is a safe
+        // substitute, because no member has a URL as its name.
         let store_name = match joined::membership_of(context, name) {
             None => name.to_string(),
             Some(own) if own.origin.is_some() => name.to_string(),
@@ -40,10 +42,11 @@ pub(crate) fn deregister(
         };
         retry(SETTLE, || {
             let mut kv = Kv::of(context, cluster)?;
-            // Only another member delays its answer until the voters have changed, which may need this machine's vote.
+            // Prefer another member. Unlike the departing member, it answers only once the set of voters has changed,
+            // and that change may need the departing machine's vote.
             kv.ask_last(name);
             kv.change_members(|all| removals(&record, name, &store_name, all))?;
-            // Last, for from then on the others do not talk to it.
+            // Remove the machine from the fleet last, because the other members stop talking to it afterwards.
             id.as_ref().map_or(Ok(()), |id| kv.remove_member(id))
         })?;
     }
@@ -70,7 +73,8 @@ fn removals(
     let is_url_stale =
         store_name == name.as_str() && all.iter().any(|it| it.is_at(&url) && is_other_machine(&it.name));
     if is_address_reused || is_url_stale {
-        // Machines that joined by themselves may share a host name. `status` reports a member that is left behind.
+        // Machines that joined by themselves may share a host name, so remove a member only if its name is unique.
+        // `status` reports any member that is left behind.
         let named = members::remove_machine(all, name.as_str(), "");
         return if named.len() == 1 { named } else { Vec::new() };
     }
@@ -129,7 +133,7 @@ pub fn plan_departures(
         moved::follow_cluster(context, &record.name);
         let quorum = match observe(context, &record) {
             Ok(seen) => seen.quorum,
-            // What is left of a broken cluster must not keep its machines.
+            // A broken cluster must not prevent the removal of its machines.
             Err(failure) if answer == Answer::Yes => {
                 eprintln!(
                     "warning: the kv of cluster `{}` cannot be reached: {}",
@@ -187,7 +191,8 @@ impl Departure {
 
     /// Removes one of the departing machines from the cluster.
     pub fn depart(&self, context: &Context, name: &MachineName) -> Result<(), Failure> {
-        // A manager that joined by itself runs on, and must not keep the CA's key. Only a member can confirm a login.
+        // A manager that joined by itself keeps running, and must not keep the CA's key. Set up the ssh login for that
+        // clean-up now, because the login can be verified only while the machine is a member.
         let is_joined_manager =
             joined::membership_of(context, name).is_some_and(|member| member.serves_store);
         let manager = is_joined_manager.then(|| Machine::load(context, name)).transpose()?;
@@ -210,7 +215,7 @@ mod tests {
 
     #[test]
     fn a_machine_takes_only_its_own_member_along() {
-        // `b` was lost at the third address, and the others have moved.
+        // `b` was lost while it had 10.0.0.3, and the other machines have changed their addresses since.
         let mut record = cluster::new(&"home".parse().unwrap());
         for (name, host) in [("a", 3), ("b", 3), ("c", 5), ("worker", 4)] {
             record.admit_as_worker(&name.parse().unwrap(), Some([10, 0, 0, host].into()), &[]).unwrap();

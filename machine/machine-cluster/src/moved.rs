@@ -38,13 +38,13 @@ pub fn certify(context: &Context, machine: &mut Machine) -> Result<(), Failure> 
     machine.record.driver = machine.driver.data();
     context.store.save(&machine.record)?;
     firewall::update_around(context, machine);
-    // Where no provider reports the address, the machine's own fleetd renews its certificate as a member.
+    // If no provider reports the address, the machine's own fleetd renews the member certificate.
     let renews_member = address::stored(machine).is_none();
     let path = machine.place.dir.join("server.pem");
     let former = machine_store::read(&path)?;
     let renewed = keys::renew(context, machine, renews_member);
     if renewed.is_err() {
-        // The former certificate shows the next command that this is still to do.
+        // Restore the former certificate, so that the next command sees that the renewal is still due.
         machine_store::write_atomic(&path, &former, 0o644)?;
     }
     renewed
@@ -57,7 +57,7 @@ pub fn follow(context: &Context, machine: &Machine) -> Result<(), Failure> {
         return Ok(());
     }
     let (mut machine, _lock) = locked(context, &machine.record.name)?;
-    // Another command may have been faster.
+    // Check again under the lock, because another command may have renewed the certificate meanwhile.
     if machine.state(STATE_TIMEOUT)? == State::Running && has_moved(&machine) {
         certify(context, &mut machine)?;
     }
@@ -86,7 +86,7 @@ pub fn follow_cluster(context: &Context, name: &MachineName) {
     let followed = each(&names, |name| {
         let machine = Machine::load(context, name)?;
         if Membership::of(&machine.record).is_some() {
-            // Its certificates are for the workstation that created it to renew.
+            // Renewing this machine's certificates is left to the workstation that created the machine.
             is_shut_out.fetch_or(drops_packets(&provider::view(machine)?), Ordering::Relaxed);
             return Ok(());
         }

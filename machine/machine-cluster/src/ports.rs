@@ -96,7 +96,7 @@ pub fn warn_of_closed(context: &Context, name: &MachineName) {
     let mut closed: BTreeMap<Ports, String> = BTreeMap::new();
     for group in by_shared_firewall(name, &machines) {
         let mut published = published_by_engines(&group);
-        // `status` reports an API that does not answer.
+        // Errors are ignored here, because `status` reports a Kubernetes API that does not answer.
         published.extend(kubernetes::status::published_ports(context, name, TIMEOUT).unwrap_or_default());
         let published =
             published.into_iter().map(|((it, _), owner)| (Ports::one(it.protocol, it.port), owner));
@@ -141,7 +141,7 @@ fn published_by_engines(machines: &[&Machine]) -> Bindings {
 
 fn one_for_each_firewall(context: &Context, name: &MachineName) -> Result<Vec<Machine>, Failure> {
     cluster::load(context, name)?;
-    // A machine that has left the cluster is still behind its firewall.
+    // Consider all machines, because a machine that has left the cluster is still behind the cluster's firewall.
     let machines: Vec<Machine> = context
         .store
         .names()?

@@ -65,7 +65,7 @@ pub fn observe_through(kv: &Kv, record: &Cluster) -> Result<Observation, Failure
     let statuses = kv.statuses();
     let mut newest_first = Vec::from_iter(&statuses);
     newest_first.sort_by_key(|(_, status)| std::cmp::Reverse(status.revision));
-    // A learner gives no list.
+    // Try the members in turn, because a learner does not return the member list.
     let lists = newest_first.into_iter().map(|(name, _)| kv.members_seen_by(name));
     let mut members = Ok(Vec::new());
     for list in lists {
@@ -109,7 +109,7 @@ pub fn machine_of(record: &Cluster, member: &KvMember) -> Option<MachineName> {
     let mut at_url =
         record.members.iter().filter(|(_, it)| member.is_at(&it.peer_url())).map(|(name, _)| name);
     if record.is_routed() && at_url.clone().count() != 1 {
-        // Its machine has moved, or another one has taken the address.
+        // Match by name, because the member's machine has moved or another machine has taken its address.
         let named = record.members.iter().find(|(name, it)| name.as_str() == member.name && !it.worker);
         return named.map(|(name, _)| name).or(at_url.next()).cloned();
     }
@@ -235,7 +235,8 @@ fn by_cluster(
     }
     let find = |(cluster, names): (Option<MachineName>, Vec<MachineName>)| {
         let record = cluster.map(|cluster| cluster::find(context, &cluster)).transpose()?.flatten();
-        // On a bridge of the user's there is a name, but no store of ours; a sole member has no majority to lose.
+        // A cluster on the user's own bridge has a name, but no store that we manage. A cluster with a single member
+        // has no majority to lose.
         Ok((record.filter(|record| record.members.len() > 1), names))
     };
     groups.into_iter().map(find).collect()
@@ -253,7 +254,7 @@ fn wait_until_serving(
     if observe(context, &record)
         .is_ok_and(|seen| !seen.members.is_empty() && !seen.members.iter().any(is_own))
     {
-        // It was demoted to a worker.
+        // The machine was demoted to a worker, so it has no store member to wait for.
         return Ok(());
     }
     eventually(context, SERVE_LIMIT, || {

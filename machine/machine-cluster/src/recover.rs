@@ -139,7 +139,7 @@ fn restart(
     }
     let copy = context.store.cluster(name).join(COPY);
     if let Err(failure) = eventually(context, ANSWER, || save(context, name, &machine, &copy)) {
-        // An interrupted recovery saved the data before it stopped the store.
+        // The store may be down because an interrupted recovery stopped it. That recovery saved the data first.
         let is_saved = machine_store::is_there(&copy)? && run_as_root(&machine, IS_SET_ASIDE).is_ok();
         if !is_saved {
             return Err(failure);
@@ -151,7 +151,7 @@ fn restart(
     for other in &left {
         if context.store.has(other)? {
             let machine = detach(context, other)?;
-            // Most likely it is off; if not, its old store must not go on beside the new one.
+            // The machine is most likely off. If it is running, its old store must not keep running beside the new one.
             if machine.state(Duration::from_secs(3)).is_ok_and(|state| state == State::Running) {
                 let stopped = run_as_root(&machine, "systemctl disable --now fleet.service kv.service");
                 stopped.map_err(|failure| failure.within(&format!("the daemons of `{other}` still run")))?;

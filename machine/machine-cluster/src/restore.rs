@@ -169,7 +169,7 @@ fn replace(
     for machine in machines {
         ssh::shell(machine)?.write(SNAPSHOT, 0o600, &backup.snapshot)?;
     }
-    // This marks the restore as begun, so a host that refuses the upload must not get here.
+    // `save_present` marks the restore as begun, so it must come after the uploads, which a host may refuse.
     let before = save_present(context, name, observation)?;
     if other_kubernetes.is_some() {
         kubernetes::backup::make_way(context, name, machines, &dir.join(NEW_COPY))?;
@@ -302,7 +302,7 @@ fn correct(
              its secrets and configs cannot be read and must be created again"
         );
     }
-    // A manager enters itself in the swarm at its start. Units and containers keep running.
+    // Restart fleetd, because a manager registers in the swarm when it starts. Units and containers keep running.
     machines.iter().try_for_each(|machine| run_as_root(machine, "systemctl restart fleet.service"))?;
     for id in &corrections.former_machines {
         if let Err(failure) = eventually(context, FLEET_TIMEOUT, || Kv::of(context, name)?.remove_member(id))

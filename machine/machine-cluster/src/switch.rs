@@ -118,8 +118,8 @@ pub fn is_there(context: &Context, cluster: &MachineName) -> bool {
 
 /// Runs the switch until no machine is connected any more.
 pub fn run(context: &Context, cluster: Option<&MachineName>) -> Result<ExitCode, Failure> {
-    // Away from the terminal: its Ctrl-C is not meant for us. A leader of a group cannot do this, but
-    // then a user started us by hand.
+    // Detach from the terminal, so that Ctrl-C there does not end this process. The call fails for a process group
+    // leader, which means that a user started this command by hand.
     let _ = nix::unistd::setsid();
     let dir = dir(context, cluster);
     let base = match cluster {
@@ -129,7 +129,7 @@ pub fn run(context: &Context, cluster: Option<&MachineName>) -> Result<ExitCode,
             SHARED_NETWORK
         }
     };
-    // Relative names: a socket's path may be longer than the kernel takes, and the store may move.
+    // Use relative paths, because a socket's full path may exceed the kernel's limit, and the store may move.
     std::env::set_current_dir(&dir)
         .map_err(|error| Failure::because(format!("could not enter {}", dir.display()), &error))?;
     let options = Options {

@@ -262,7 +262,7 @@ impl Claim {
                     taken_in = Some(store.store_id);
                     waiting.pause(other)?;
                 }
-                // A store that is full grants no lease, and may need a restore too.
+                // A full store grants no lease, which must not block the restore that such a store may need.
                 Err(failure) if taken_in.is_none() && began.elapsed() >= scaled(ELECTION_TIMEOUT) => {
                     eprintln!(
                         "warning: continuing without the lock of cluster `{}`: {}",
@@ -298,7 +298,8 @@ impl Claim {
             self.holder.since = now.replace_nanosecond(0).unwrap_or(now).format(&Rfc3339).unwrap_or_default();
         }
         self.lease = store.call(async |client| client.lease_grant(TTL, 0).await)?.id;
-        // Without this note, the successor of a killed command only waits for the lease to expire.
+        // A failed write is harmless: if this command is then killed, the next command just has to wait for the lease
+        // to expire.
         let _ = self.file.write_all_at(&self.lease.to_le_bytes(), 0);
         let unchanged = compare::modified_at(KEY, found.map_or(0, |pair| pair.mod_revision));
         let txn = Txn::new().when([unchanged]).then([op::put_leased(
@@ -317,7 +318,8 @@ impl Claim {
         let Some(held_in) = self.held_in else { return Ok(()) };
         let store = self.connect()?;
         if store.store_id != held_in {
-            // The backup may have brought a lock along.
+            // The store was restored, and the backup may have contained a lock. Take that lock over in order to release
+            // it.
             self.assert(&store)?;
         }
         store.call(async |client| client.lease_revoke(self.lease).await)

@@ -54,7 +54,7 @@ pub(crate) fn ensure_watcher(machine: &Machine, _shield: &Shield) -> Result<(), 
     }
     let mut command = Command::new(std::env::current_exe().map_err(failed)?);
     command.arg("-s").arg(&machine.place.store).args(["watch-machine", name.as_str()]);
-    // It has no log, since it must work on a full disk.
+    // The watcher has no log, since it must work on a full disk.
     command.current_dir(&machine.place.dir).stdin(lock).stdout(Stdio::null()).stderr(Stdio::null());
     command.spawn().map(drop).map_err(failed)
 }

@@ -55,7 +55,7 @@ pub fn install(context: &Context, machine: &mut Machine, renew: bool) -> Result<
     let extra = ignition::stored(machine)?;
     let config = ignition::render(machine, &keys, extra.as_ref())?;
     if machine.driver.has_own_ssh() {
-        // Such a host is provisioned by what created it.
+        // A host with its own ssh server is provisioned by its driver's `create`.
         machine.drive(context, &Silent, scaled(RESTART_LIMIT), |driver, session| {
             driver.create(session, config.as_bytes())
         })?;

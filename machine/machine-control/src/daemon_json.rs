@@ -57,7 +57,7 @@ fn extract(config: &mut Config, depth: usize) -> Config {
                 resource = Resource::inline(child.config.to_json());
             }
         }
-        // Two that differed only in this file are now the same, which Ignition refuses.
+        // Two child configs that differed only in `daemon.json` are now identical, and Ignition rejects duplicates.
         children.retain(|earlier| *earlier != resource);
         children.push(resource);
     }

@@ -134,7 +134,7 @@ pub fn wait_for_answer(context: &Context, machine: &Machine, limit: Duration) ->
         let Err(failure) = get(&url, &machine.place.dir, "/_ping", attempt_limit) else { return Ok(()) };
         if attempt.elapsed() >= ANSWER_LIMIT / 2 && accepts_connections(&url) {
             last_slow_attempt = Instant::now();
-            // Each attempt begins with a new handshake, which would be just as slow.
+            // Allow more time, because the next attempt needs a new handshake, which will be just as slow.
             attempt_limit = (attempt_limit * 2).min(scaled(ANSWER_LIMIT * 3));
         }
         if last_slow_attempt.elapsed() >= scaled(ANSWER_LIMIT) || start.elapsed() >= limit.max(ANSWER_LIMIT) {

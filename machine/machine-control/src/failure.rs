@@ -197,7 +197,7 @@ impl From<DriverError> for Failure {
         failure.evidence = error.evidence;
         failure.kind = FailureKind::Driver(error.kind);
         failure.source = error.source.map(AssertUnwindSafe);
-        // docker-machine fixes this prefix, and the drivers use the same constant.
+        // Matching on text is safe here: docker-machine defines this prefix, and the drivers use the same constant.
         failure.verbatim = error.message.starts_with(machine_driver::flags::INVALID_FLAGS);
         failure
     }

@@ -101,7 +101,7 @@ pub fn render(machine: &Machine, keys: &MachineKeys, extra: Option<&Config>) -> 
         Some(extra) => hostos_config::merge(&whole, &extra).to_json(),
         None => whole.to_json(),
     };
-    // Two good configs may not go together.
+    // Two valid configs may still be invalid once they are merged.
     parse("the merged config", merged.as_bytes())?;
     Ok(merged)
 }

@@ -44,7 +44,8 @@ pub(crate) fn store_keys(context: &Context) -> Result<(Pair, Pair), Failure> {
             ca
         }
         None => {
-            // The certificate comes last: while it is missing, the CA was never used.
+            // `write_pair` writes the certificate last, so a CA without its certificate was never used and can be
+            // replaced.
             let ca = authority(&organization(), now).map_err(|error| pki(&error))?;
             write_pair(&certs.ca, &certs.ca_key, &ca)?;
             ca
@@ -239,7 +240,7 @@ fn write_if_changed(path: &Path, contents: &str, mode: u32) -> Result<(), Failur
 }
 
 fn text(path: &Path) -> Result<String, Failure> {
-    // Keys may come from elsewhere, as people save them.
+    // A key that a user supplied may have been saved with a byte order mark, with CRLF or as UTF-16.
     text_input::decode(&read(path)?)
         .map(std::borrow::Cow::into_owned)
         .map_err(|error| Failure::because(format!("{} is not text", path.display()), &error))

@@ -131,7 +131,7 @@ impl Machine {
         if addresses() != before {
             address::remember(self);
         }
-        // Off and never finished: nothing of it is any use until create or rm has been here again.
+        // A stopped machine whose creation never finished is unusable until `create` is repeated or `rm` removes it.
         if !self.record.is_complete() && state == State::Stopped {
             return Ok(State::Error);
         }
@@ -162,7 +162,7 @@ pub fn directory(store: &Store, name: &MachineName, id: Uuid) -> MachineDir {
 
 /// Parses a command-line argument as the name of a machine that may exist.
 pub fn known(word: &str) -> Result<MachineName, Failure> {
-    // No machine can have such a name, so there is none.
+    // No machine can have an invalid name, so report that the machine does not exist.
     word.parse().map_err(|_| machine_store::StoreError::NoMachine(word.to_owned()).into())
 }
 
@@ -205,7 +205,7 @@ pub fn name_or_default(context: &Context, name: Option<&String>) -> Result<Machi
 
 /// Takes the lock of a machine, and loads it.
 pub fn locked(context: &Context, name: &MachineName) -> Result<(Machine, machine_store::Lock), Failure> {
-    // An unknown name is reported before anything is waited for or made.
+    // Report an unknown name before waiting for the lock or creating any file.
     context.store.load(name)?;
     let lock = context.lock(name)?;
     Ok((Machine::load(context, name)?, lock))

@@ -19,7 +19,7 @@ pub fn follow_docker_machine() {
 /// Prints a line of progress.
 pub fn report(line: &str) {
     if USES_STDOUT.load(Ordering::Relaxed) {
-        // A reader that has left must not interrupt the work.
+        // A closed stdout must not interrupt the work.
         let _ = writeln!(std::io::stdout(), "{line}");
     } else {
         eprintln!("{line}");

@@ -150,7 +150,7 @@ pub fn ssh_failure(error: &SshError) -> Failure {
         SshError::HostKey(_) => "another program may have taken its port: see `rmachine inspect NAME`",
         _ => "",
     };
-    // 255, as ssh itself: everything else is the remote command's.
+    // Exit with 255, as ssh does. All other exit codes belong to the remote command.
     Failure::because("ssh failed", error).hint(hint).code(255)
 }
 

@@ -137,7 +137,8 @@ fn mount(mount: &Node<'_>) -> Option<Bind> {
             let if_missing = if creates { IfMissing::Create } else { IfMissing::Fail };
             source.bind(source.text(), *mount.get("ReadOnly").value == true, if_missing)
         }
-        // The volume outlives this mount, so only its own options make it read-only.
+        // Ignore the mount's `ReadOnly`. The volume outlives this mount, so only the volume's own options make it
+        // read-only.
         "volume" => {
             let driver = mount.get("VolumeOptions").get("DriverConfig");
             volume(&driver.get("Name"), &driver.get("Options"))

@@ -57,7 +57,7 @@ impl BootWatch {
                 events.extend(self.take(report));
             }
         }
-        // A line this long is no report; forget it rather than grow.
+        // A line this long cannot be a report. Discard it to keep the buffer bounded.
         if self.partial.len() > 1 << 20 {
             self.partial.clear();
         }
@@ -90,7 +90,7 @@ impl BootWatch {
                     self.stages.clear();
                 }
                 self.stages.push((stage, uptime_ms));
-                // Units that are restarted report their stage again; that does not unmake ready.
+                // A restarted unit reports its stage again, which must not return a ready or failed machine to booting.
                 if stage == Stage::Init || !matches!(self.phase, Phase::Ready { .. } | Phase::Failed(_)) {
                     self.phase = Phase::Booting(stage);
                 }

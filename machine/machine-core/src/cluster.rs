@@ -132,7 +132,8 @@ impl Cluster {
                 (true, ..) => {
                     member.founder = false;
                     member.complete = false;
-                    // The last one of a cluster has no member to join.
+                    // If this was the cluster's last member, there is no other member to join, so it bootstraps the
+                    // cluster again.
                     if self.is_bootstrapped() {
                         Entry::Replace
                     } else {
@@ -361,7 +362,7 @@ mod tests {
         assert_eq!(cluster.admit(&name("a"), &[]), Ok(Entry::Found));
         assert_eq!(cluster.admit(&name("b"), &[]), Ok(Entry::Found));
         assert_eq!(cluster.initial_members(&[]).len(), 2);
-        // An interrupted create comes again.
+        // An interrupted `create` is repeated.
         assert_eq!(cluster.admit(&name("a"), &[]), Ok(Entry::Found));
         cluster.members.get_mut(&name("a")).expect("a").complete = true;
         assert_eq!(

@@ -19,8 +19,8 @@ pub fn machine_type(arch: Arch) -> String {
 pub fn cpu(arch: Arch, kvm: bool) -> &'static str {
     match arch {
         _ if kvm => "host",
-        // Without the promise that strings are copied fast by the byte: the guest would clear and copy every page so,
-        // and QEMU takes a turn for each byte. FSRM must go with it: Linux 6.1 takes it to imply ERMS, and hangs.
+        // ERMS advertises fast byte-wise string copies. The guest would use them to clear and copy every page, and QEMU
+        // emulates them one byte at a time. FSRM must be off too: Linux 6.1 assumes that it implies ERMS, and hangs.
         Arch::Amd64 => "max,erms=off,fsrm=off",
         // The models of real processors lack E0PD, so Linux isolates its page tables on them, which makes an emulated
         // system call 15 times slower. Pointer authentication and scalable vectors are slow to emulate too.

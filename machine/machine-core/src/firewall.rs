@@ -162,7 +162,8 @@ pub fn of_cluster(
     its_ports: &[u16],
     admitted: &Rules,
 ) -> Rules {
-    // Members reach each other in the private network without a rule, and one would admit forged packets from outside.
+    // Members need no rule to reach each other in the private network. A rule for a private address would admit forged
+    // packets from outside.
     let public =
         members.iter().filter(|member| !matches!(member, IpAddr::V4(address) if address.is_private()));
     let sources: Vec<Source> = public.copied().map(Source::from).collect();

@@ -85,7 +85,7 @@ pub fn config(identity: &Identity<'_>) -> Value {
     }
     let mut config = json!({
         "ignition": { "version": SPEC_VERSION },
-        // `root` is for rmachine itself: it renews certificates by it.
+        // rmachine itself logs in as `root` to renew certificates.
         "passwd": { "users": [
             { "name": "core", "sshAuthorizedKeys": [identity.ssh_authorized_key.trim()] },
             { "name": "root", "sshAuthorizedKeys": [identity.ssh_authorized_key.trim()] },

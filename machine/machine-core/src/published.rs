@@ -117,7 +117,7 @@ pub fn bindings_of_request(container: &Value) -> Bindings {
     for (port, bindings) in container["HostConfig"]["PortBindings"].as_object().into_iter().flatten() {
         let protocol = port.split_once('/').map_or("tcp", |(_, protocol)| protocol);
         for binding in bindings.as_array().into_iter().flatten() {
-            // With nothing or a range the engine chooses.
+            // If `HostPort` is empty or a range, the engine chooses the number.
             let number = binding["HostPort"].as_str().and_then(|port| port.parse().ok());
             let address = binding["HostIp"].as_str().unwrap_or_default();
             add(&mut all, protocol, number.unwrap_or_default(), address, name);
@@ -191,7 +191,7 @@ fn by_port(bindings: Bindings) -> PublishedPorts {
 
 fn first_name(names: &Value) -> String {
     let mut names = names.as_array().into_iter().flatten().filter_map(Value::as_str);
-    // Those with a slash in the middle are links.
+    // Names with a slash in the middle are container links.
     let own = names.find(|name| !name.trim_start_matches('/').contains('/'));
     own.unwrap_or_default().trim_start_matches('/').to_owned()
 }

@@ -61,7 +61,7 @@ impl Quorum {
         if stay.is_empty() {
             return false;
         }
-        // Who does not serve leaves first, and needs the majority of all for it.
+        // Voters that are down are removed first, which needs a majority of all the current voters.
         let serving = stay.iter().filter(|voter| voter.serves).count();
         !self.has_majority() || serving < majority(stay.len())
     }
@@ -169,7 +169,7 @@ mod tests {
             ("a b c", "a b c", false),
             ("a b c!", "a b", false),
             ("a", "a", false),
-            // It is gone already, so nothing is taken away.
+            // The majority is already lost, so stopping `b` does not end it.
             ("a b! c!", "b", false),
             ("a b c", "elsewhere", false),
         ] {

@@ -36,7 +36,7 @@ fn bytes(text: &str, plain: u64, base: u64) -> Option<u64> {
     };
     match number.split_once('.') {
         None => number.parse::<u64>().ok()?.checked_mul(factor),
-        // `1.5G`; so few digits that nothing is lost.
+        // A fraction, as in `1.5G`. At most three decimals are allowed, so the thousandths below are exact.
         Some((whole, part)) if !part.is_empty() && part.len() <= 3 => {
             let thousandths = format!("{part:0<3}").parse::<u64>().ok()?;
             let whole = whole.parse::<u64>().ok()?.checked_mul(factor)?;

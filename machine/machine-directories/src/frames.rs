@@ -65,7 +65,7 @@ impl<R: Read> Frames<R> {
                 self.complained = false;
                 return Ok(Some(Frame::Hello(name)));
             }
-            // Its beginning may be there already.
+            // The buffer may already end with the start of `MAGIC`, so its last bytes are kept.
             let is_message = self.unread().iter().any(|byte| *byte != 0);
             self.start = self.end.saturating_sub(MAGIC.len() - 1).max(self.start);
             if is_message && !self.complained {

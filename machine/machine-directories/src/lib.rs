@@ -34,6 +34,6 @@ pub use server::{Handled, Server};
 pub fn prepare_process() {
     umask(Mode::empty());
     let limit = getrlimit(Resource::Nofile);
-    // Fewer open files are no reason not to serve.
+    // If this fails, the server still works with the lower limit.
     let _ = setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, maximum: limit.maximum });
 }

@@ -145,7 +145,7 @@ impl Object {
         if !self.stat.is_file() && !self.stat.is_dir() {
             return Err(Errno::STALE);
         }
-        // The kernel leaves these bits alone when root writes, and root may be who runs the server.
+        // Clear the setuid and setgid bits. The kernel keeps them when root writes, and the server may run as root.
         if flags.intersects(OFlags::WRONLY | OFlags::RDWR | OFlags::TRUNC) && self.stat.mode & 0o6000 != 0 {
             self.chmod(self.stat.mode & 0o1777)?;
         }
@@ -181,7 +181,7 @@ pub(crate) fn overriding<T>(objects: &[&Object], mut call: impl FnMut() -> Resul
     let result = call();
     for (object, mode) in objects.iter().zip(modes) {
         if let Some(mode) = mode {
-            // The call has happened, and its result is what counts.
+            // A failure to restore the mode must not hide the result of the call, which has already run.
             let _ = object.chmod(mode);
         }
     }

@@ -94,7 +94,7 @@ impl Owners {
                     return Ok(());
                 }
                 Err(Errno::OPNOTSUPP | Errno::NOSPC) => {}
-                // It belongs to another user of the workstation.
+                // The file belongs to another user of the workstation.
                 Err(Errno::ACCESS) => return Err(Errno::PERM),
                 Err(error) => return Err(error),
             }

@@ -89,7 +89,8 @@ fn answer(
     reply: &mut [u8],
     writer: &Arc<Mutex<UnixStream>>,
 ) -> io::Result<()> {
-    // Held from the start: a notice must not overtake a reply that it outdates.
+    // Lock the stream before handling the request, so that a change notice cannot overtake a reply that the change has
+    // made stale.
     let mut stream = lock(writer);
     match server.handle(&[IoSlice::new(message)], &mut [IoSliceMut::new(reply)]) {
         Handled::Done(length) => {

@@ -164,7 +164,7 @@ fn watch(
             ring(&server);
         }
         timeout = server.session().needs_ticks().then_some(TICK_MILLISECONDS);
-        // Outside the lock.
+        // Close the removed files without holding the session's lock.
         let removed = std::mem::take(&mut server.session().removed);
         drop(removed);
     }

@@ -120,7 +120,7 @@ impl Session {
         if matches!(self.caller, Caller::Stranger(_)) {
             self.own.nodes.iter().for_each(|id| self.loans.renew(*id));
         }
-        // inotify queues an event during the call that causes it, so the request's own are there now.
+        // inotify queues an event during the call that causes it, so this request's events can be read now.
         if !self.own.is_empty() {
             self.read_events();
         }
@@ -167,7 +167,7 @@ impl Session {
             opcode::LISTXATTR if !self.is_serial() => self.listxattr(request, reply),
             opcode::SETXATTR if !self.is_serial() => self.setxattr(request),
             opcode::REMOVEXATTR if !self.is_serial() => self.removexattr(request),
-            // The kernel does without, and asks for most of them only once.
+            // The kernel copes without the remaining operations, and requests most of them only once.
             _ => Err(Errno::NOSYS),
         }
     }
@@ -196,12 +196,13 @@ impl Session {
             | ability::MAX_PAGES
             | ability::CACHE_SYMLINKS
             | ability::HANDLE_KILLPRIV_V2
-            // The first drops the cache after the machine's own writes too, which a replay makes unnecessary.
+            // `AUTO_INVAL_DATA` drops the cache even after the machine's own writes. Virtiofs does not need it, because
+            // changes are replayed there.
             | if self.is_serial() { ability::AUTO_INVAL_DATA } else { ability::POSIX_ACL | ability::DONT_MASK };
         for value in [7, 31, readahead, wanted & offered] {
             reply.u32(value);
         }
-        // Requests that may wait in the background, and how many of them are a jam.
+        // The maximum number of background requests, and the congestion threshold.
         reply.u16(64);
         reply.u16(48);
         reply.u32(self.largest_transfer());
@@ -245,7 +246,7 @@ impl Session {
         let is_notified = self.can_invalidate || self.replayer.is_some();
         let seconds = |is_watched: bool| if is_notified && is_watched { LONG } else { SHORT };
         let (name, is_watched) = match self.tree.sources.get(&node.share) {
-            // A share's number may be given to another at any time.
+            // Do not cache the name, because a share's number may be reassigned to another share at any time.
             Some(source) if node.role == Role::Source => {
                 (0, stat.is_dir() || source.parent.is_some_and(|parent| parent.sees_all))
             }
@@ -257,7 +258,7 @@ impl Session {
         };
         let attributes = match stat.is_dir() {
             true => seconds(is_watched && node.is_watched()),
-            // It may be changed under a name that is not watched.
+            // The file may be changed through a hard link that is not watched.
             false if stat.links as usize > node.names.len() => 0,
             false => seconds(is_watched),
         };

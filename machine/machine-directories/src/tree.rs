@@ -64,7 +64,7 @@ impl Tree {
     pub(crate) fn new(transport: Transport) -> Self {
         let mut nodes = Nodes::new(ROOT);
         if transport == Transport::Virtiofs {
-            // The mount outlives a server, so no number of an earlier one may mean anything to this one.
+            // The mount outlives a server, so derive node ids from the time to avoid reusing an earlier server's ids.
             let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
             nodes = Nodes::new(CHANGES + ((now.as_millis() as u64) << 20));
             for (id, kind) in [(ROOT, FileType::Directory), (CHANGES, FileType::RegularFile)] {
@@ -116,7 +116,7 @@ impl Tree {
         }
         let open = self.handles.iter().filter(|(_, handle)| handle.export.number == number);
         for (handle, node) in open.map(|(number, handle)| (*number, handle.node)).collect::<Vec<_>>() {
-            // It may be open through another share that holds it too.
+            // The file may be open through another share that also contains it.
             match self.by_name(node) {
                 Some(object) => _ = self.handles.entry(handle).and_modify(|open| open.export = object.export),
                 None => self.close(handle),
@@ -163,7 +163,7 @@ impl Tree {
     /// The file behind a node.
     pub(crate) fn resolve(&self, id: u64) -> Result<Object> {
         let node = self.nodes.get(id).ok_or(Errno::STALE)?;
-        // On ESTALE the kernel looks the path up again, which helps only if it still has one.
+        // On ESTALE the kernel looks the path up again, which helps only if the node still has a name.
         let gone = if node.names.is_empty() { Errno::NOENT } else { Errno::STALE };
         match node.role {
             Role::Source => self.sources.get(&node.share).ok_or(Errno::STALE)?.object(),
@@ -272,7 +272,7 @@ impl Tree {
         let mut node = Node { share, shown: object.stat, key: Some(key(object)), ..Node::default() };
         if object.stat.is_dir() && object.path.as_os_str().len() < LONGEST_WATCHED_PATH {
             node.watched = self.nodes.watch.add(&object.fd, Watcher::Node(id));
-            // It may have changed before the watch began.
+            // The directory may have changed before the watch began.
             let _ = object.refresh();
             // A descriptor would keep the user from unmounting a filesystem inside the share.
             let device = self.sources.get(&share).map(|source| source.last.stat.identity.device);

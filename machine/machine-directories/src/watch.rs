@@ -82,7 +82,7 @@ impl Watch {
         }
         if watchers.is_empty() {
             self.watchers.remove(&descriptor);
-            // It may have ended with its directory.
+            // The watch may already have ended when its directory was removed.
             let _ = inotify::remove_watch(events, descriptor);
         }
     }

@@ -50,7 +50,7 @@ pub(crate) mod opcode {
     pub(crate) const RENAME2: u32 = 45;
     pub(crate) const LSEEK: u32 = 46;
     pub(crate) const COPY_FILE_RANGE: u32 = 47;
-    // Of later versions. The kernel tries them whatever the version is.
+    // These opcodes belong to later protocol versions, but the kernel tries them whatever version was negotiated.
     pub(crate) const TMPFILE: u32 = 51;
     pub(crate) const STATX: u32 = 52;
 }
@@ -241,7 +241,7 @@ impl Reply {
         mask.set(StatxFlags::BTIME, stat.identity.born != (0, 0));
         self.u64(seconds);
         self.bytes(&[0; 24]);
-        // The zeros are `attributes`; the mode has 16 bits and as many of padding.
+        // The zeros are `attributes`. The mode has 16 bits, followed by 16 bits of padding.
         for value in [mask.bits(), 4096, 0, 0, stat.links, stat.uid, stat.gid, stat.mode] {
             self.u32(value);
         }

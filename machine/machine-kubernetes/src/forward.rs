@@ -45,7 +45,7 @@ pub async fn serve(listener: std::net::TcpListener, mut servers: watch::Receiver
         tokio::select! {
             (client, _, permit) = limit.accept(|| listener.accept()) => {
                 let chooser = Arc::clone(&chooser);
-                // It ends with either of its sides.
+                // The task ends when either side closes the connection.
                 tokio::spawn(async move {
                     chooser.relay(client).await;
                     drop(permit);

@@ -106,12 +106,13 @@ impl Kubed<'_> {
         self.run(STORE, &format!("rm -rf {part} && umask 022 && mkdir -p {part}/lib")).await?;
         for (name, path) in &programs.files {
             if let Err(error) = self.copy(path, &format!("{part}/{name}")).await {
-                // The disk may be full. If the connection is lost instead, the next upload removes it.
+                // Remove the partial upload, because the disk may be full. If the connection was lost instead, the next
+                // upload cleans up.
                 let _ = self.run(STORE, &format!("rm -rf {part}")).await;
                 return Err(error);
             }
         }
-        // kubed may have fetched them from another manager meanwhile.
+        // kubed may have fetched the programs from another manager meanwhile.
         let finish =
             format!("sync && if test -d {directory}; then rm -rf {part}; else mv {part} {directory}; fi");
         self.run_with(STORE, &finish, &mut tokio::io::empty(), UPLOAD_TIMEOUT).await.map(drop)
@@ -121,7 +122,7 @@ impl Kubed<'_> {
         let mut file = tokio::fs::File::open(path).await.map_err(could_not("read", path))?;
         let size = file.metadata().await.map_err(could_not("read", path))?.len();
         let finish = format!("chmod 755 {to} && test $(stat -c %s {to}) = {size}");
-        // The machine's firewall may close that way.
+        // The machine's firewall may block the download. The file is then sent over ssh.
         if self.manager.is_local && self.fetch(path, to, &finish).await.is_ok() {
             return Ok(());
         }
@@ -148,7 +149,8 @@ impl Kubed<'_> {
         let install = async || {
             self.run_with("install Kubernetes", "kubed install", &mut input.as_slice(), COMMAND_TIMEOUT).await
         };
-        // A busy kv may be between two leaders. The command can be repeated, and a refusal is quick.
+        // Retry, because a busy kv may be electing a leader. The command is safe to repeat, and fails quickly if it is
+        // refused.
         for _ in 1..INSTALL_ATTEMPTS {
             if install().await.is_ok() {
                 return Ok(());

@@ -92,7 +92,8 @@ fn bindings(services: &mut dyn Iterator<Item = &Service>) -> Bindings {
                 "UDP" => Protocol::Udp,
                 _ => continue,
             };
-            // This node may have none of its pods, but the cluster IP leads to one from everywhere.
+            // With the `Local` policy, forward to the cluster IP. This node may have none of the Service's pods, but
+            // the cluster IP reaches a pod from any node.
             let is_local = service.spec.external_traffic_policy == "Local" && protocol == Protocol::Tcp;
             let (port, only_at) = match service.spec.r#type.as_str() {
                 "LoadBalancer" if has_address && is_local => (port.port, service.cluster_ip()),

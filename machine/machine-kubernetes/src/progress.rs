@@ -43,7 +43,7 @@ impl Progress {
         let Problem { part, reason, failed } = problem;
         let node = self.nodes.entry(name.to_owned()).or_default();
         let is_new_part = node.states.iter().all(|(known, _)| known != part);
-        // Times, ports and counters change without any progress.
+        // Ignore digits, because times, ports and counters change even when there is no progress.
         let is_new_state =
             node.states.insert((part.clone(), reason.replace(|c: char| c.is_ascii_digit(), "")));
         if (is_new_state && !failed) || program_bytes > node.program_bytes {

@@ -131,7 +131,7 @@ pub fn install(managers: &[Manager], installation: &Installation, cancel: &Cance
         let statuses = try_join_all(sessions.iter().map(Kubed::status)).await?;
         match sessions.iter().zip(&statuses).find(|(_, status)| status.installed && status.version.is_some())
         {
-            // The others follow it.
+            // One manager that already has Kubernetes is enough, because the others take the settings from it.
             Some((kubed, _)) => kubed.install(installation).await,
             None => try_join_all(sessions.iter().map(|kubed| kubed.install(installation))).await.map(drop),
         }
@@ -195,7 +195,7 @@ async fn wait_for_node(
         if status.is_err() {
             session = None;
         }
-        // A machine that answers slowly needs its CPU for what is awaited.
+        // Poll a slow machine less often, because it needs its CPU for the work that we are waiting for.
         sleep((asked.elapsed() * 10).clamp(POLL_INTERVAL, LONGEST_POLL_INTERVAL)).await;
     }
 }
@@ -288,7 +288,8 @@ pub fn wait_until_drained(client: &Client, node: &str, limit: Duration, cancel: 
                     }
                     if left.iter().all(|pod| !pod.metadata.owner_references.iter().any(|it| it.controller)) {
                         for pod in left.iter().filter(|pod| pod.metadata.deletion_timestamp.is_none()) {
-                            // One that a budget protects is tried again, and named at the deadline.
+                            // If a disruption budget protects the pod, the eviction is retried, and the pod is reported
+                            // at the deadline.
                             let _ = client.evict(&pod.metadata.namespace, &pod.metadata.name).await;
                         }
                     }

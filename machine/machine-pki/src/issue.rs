@@ -91,7 +91,7 @@ pub fn swarm_master(
 ) -> Result<Pair, PkiError> {
     let mut params = server_params(organization, names, now)?;
     params.extended_key_usages.push(ExtendedKeyUsagePurpose::ClientAuth);
-    // Our engines refuse a certificate with the subject of an ordinary machine.
+    // Use a distinct subject, because our engines refuse a client certificate with the subject of an ordinary machine.
     params.distinguished_name.push(DnType::OrganizationalUnitName, "classic swarm master");
     sign(authority, params)
 }

@@ -33,7 +33,7 @@ pub(crate) fn read(pem: &str) -> Result<KeyPair, PkiError> {
     };
     let found = match PrivateKeyDer::from_pem_slice(pem.as_bytes()) {
         Ok(PrivateKeyDer::Pkcs1(key)) => wrapped(RSA, AnyRef::NULL, key.secret_pkcs1_der()),
-        // The curve may stand in the key or not; only the right one fits.
+        // The key may not name its curve, so try each curve. Only the right one is accepted.
         Ok(PrivateKeyDer::Sec1(key)) => {
             CURVES.iter().find_map(|curve| wrapped(ELLIPTIC, curve.into(), key.secret_sec1_der()))
         }
@@ -41,7 +41,7 @@ pub(crate) fn read(pem: &str) -> Result<KeyPair, PkiError> {
     };
     match found {
         Some(pair) => Ok(pair),
-        // It says best what is wrong.
+        // If the key is invalid, this parser gives the most useful error.
         None => KeyPair::from_pem(pem).map_err(PkiError::ReadKey),
     }
 }

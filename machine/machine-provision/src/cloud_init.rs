@@ -62,7 +62,7 @@ fn poll(run: impl Fn(&str) -> Result<String, DriverError>, timeout: Duration) ->
     let output =
         run(&format!("timeout {} cloud-init status --wait >/dev/null 2>&1; echo $?", timeout.as_secs()))?;
     match output.lines().last().unwrap_or_default() {
-        // 2: it has finished with warnings.
+        // Exit code 2 means that cloud-init has finished with warnings.
         "0" | "2" => Ok(Status::Done),
         // The exit codes of `timeout` in coreutils and in BusyBox.
         "124" | "143" => {

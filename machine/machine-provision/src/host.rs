@@ -23,7 +23,7 @@ pub(crate) fn set_name(shell: &Shell, session: &Session<'_>) {
 /// Links the client programs that the host lacks, and lets the login user access the engine without `sudo`. That user
 /// is already allowed to run `sudo`, so this grants no new rights.
 pub(crate) fn add_clients(shell: &Shell, session: &Session<'_>) {
-    // Units name /usr/bin/docker, and some distributions keep /usr/local/bin from sudo's PATH.
+    // Prefer /usr/bin: units refer to /usr/bin/docker, and some distributions omit /usr/local/bin from sudo's PATH.
     let script = format!(
         r#"if test -n "$SUDO_USER" && command -v usermod; then groupadd -fr docker && usermod -aG docker "$SUDO_USER"; fi
         for name in docker etcdctl fleetctl kubed kvctl; do

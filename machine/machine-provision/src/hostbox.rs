@@ -42,7 +42,7 @@ pub fn hostbox_for(hostbox: Option<&Path>, arch: Arch) -> Result<PathBuf, Driver
     require_hostbox(hostbox)?;
     let given = hostbox.unwrap_or(Path::new(""));
     let beside = given.with_file_name(file_name(arch));
-    // Cargo marks its `target`.
+    // Cargo marks its `target` directory with a `CACHEDIR.TAG` file.
     let targets = given.ancestors().skip(2).take(2).filter(|dir| dir.join("CACHEDIR.TAG").is_file());
     let built = targets.map(|target| target.join(arch.rust_target()).join("release/hostbox"));
     let mut candidates = [given.to_owned(), beside.clone()].into_iter().chain(built);
@@ -59,7 +59,7 @@ pub fn hostbox_for(hostbox: Option<&Path>, arch: Arch) -> Result<PathBuf, Driver
 
 /// Returns a host's architecture, if it is supported. Fails if it differs from `expected`.
 pub fn host_arch(shell: &Shell, expected: Option<Arch>) -> Result<Option<Arch>, DriverError> {
-    // The installation reports a host that does not answer.
+    // Errors are ignored here, because the installation reports a host that does not answer.
     let found = shell.run("uname -sm").ok().and_then(|system| of_system(&system));
     match found.zip(expected) {
         Some((found, expected)) if found != expected => {

@@ -126,7 +126,7 @@ fn install(
     match program {
         Some(program) => {
             copy_program(shell, program, session)?;
-            // Only at the first installation: a swarm's constraints may rely on the name later.
+            // Set the host name only at the first installation, because a swarm's constraints may rely on it later.
             host::set_name(shell, session);
         }
         None if crate::has_daemons(shell) => {}

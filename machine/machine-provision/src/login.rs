@@ -34,7 +34,7 @@ pub fn generate_login_key(machine: &MachineDir) -> Result<String, DriverError> {
     let line = match std::fs::read_to_string(&private).map(|text| LoginKey::parse(&text)) {
         Ok(Ok(LoginKey::Open(key))) => key.public_key().to_string(),
         Ok(Ok(LoginKey::Locked(Some(key)))) => key.to_string(),
-        // The provider has the public half already, or rejects the empty one.
+        // The public key cannot be derived. The provider either has it already, or rejects the empty string.
         Ok(_) => return Ok(String::new()),
         Err(_) => {
             let pair = KeyPair::generate(&format!("rmachine {}", machine.name))
@@ -49,7 +49,7 @@ pub fn generate_login_key(machine: &MachineDir) -> Result<String, DriverError> {
 
 /// Replaces the machine's login key with this private key.
 pub fn replace_login_key(machine: &MachineDir, key: &[u8]) -> Result<(), DriverError> {
-    // It may be missing.
+    // The old public key file may not exist.
     let _ = std::fs::remove_file(machine.dir.join(LOGIN_PUBLIC_KEY));
     write_atomic(&machine.dir.join(LOGIN_KEY), key, 0o600)
         .map_err(|error| DriverError::failed("could not store the ssh key").source(error))

@@ -30,7 +30,7 @@ pub fn install_member_units(shell: &Shell, machine: &MachineDir) -> Result<(), D
         "Environment=ETCD_DATA_DIR=/var/lib/kv\nLimitNOFILE=65536\nOOMScoreAdjust=-999\n\
          ExecStartPre=-{BIN}/fleetd --upgrade-store-rules /etc"
     );
-    // The host keeps its own /etc/machine-id; the cluster knows it by the id in its certificate.
+    // The host keeps its own /etc/machine-id, but the cluster knows the host by the id in its certificate.
     let fleet = format!("Environment=FLEET_MACHINE_ID={}\nKillMode=process", machine.id.simple());
     for (name, description, settings) in [("kv", "Key-value store", kv), ("fleet", "Unit scheduler", &fleet)]
     {

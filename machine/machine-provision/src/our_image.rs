@@ -49,7 +49,7 @@ pub(crate) fn adopt(
         return Err(DriverError::check("the computer runs our image from memory, and would lose its keys at its next boot")
             .hint("install it with `rmachine create -d metal`, or serve it as a diskless worker with `rmachine pxe serve`"));
     }
-    // `--hostos` marks a host before it is adopted.
+    // With `--hostos`, the host is marked as running our image before it is adopted.
     let has_config = matches!(claim, Claim::Created | Claim::Installed) || runs_our_image(session.place);
     owner::claim(shell, session, claim)?;
     mark_our_image(session.place)?;
@@ -99,7 +99,7 @@ fn without_fetched_files(ignition: &[u8], has_config: bool) -> Vec<u8> {
             file["contents"]["source"].as_str().is_some_and(|url| url.starts_with("data:"))
         };
         files.retain(is_inline);
-        // The machine's own settings are there if the user's are fetched.
+        // If the user's engine settings are fetched from a remote source, the machine's own settings are at `BASE`.
         if !files.iter().any(|file| file["path"] == engine_settings::PATH) {
             for file in files.iter_mut().filter(|file| file["path"] == engine_settings::BASE) {
                 file["path"] = engine_settings::PATH.into();
@@ -142,7 +142,7 @@ fn add_former_settings(shell: &Shell, file: &mut File) -> Result<(), DriverError
 fn combine(former: &[u8], own: &[u8]) -> Result<String, String> {
     let own = engine_settings::parse(own)?;
     let mut settings = engine_settings::parse(former)?;
-    // Who may reach the engine is the new owner's decision alone.
+    // Only the new owner's settings decide who may reach the engine.
     for key in engine_settings::FIXED.into_iter().chain(["hosts"]) {
         settings.remove(key);
         settings.extend(own.get(key).map(|value| (key.to_owned(), value.clone())));

@@ -132,7 +132,7 @@ fn owner_id(shell: &Shell) -> Result<String, DriverError> {
             sed -n s/^Environment=FLEET_MACHINE_ID=//p /etc/systemd/system/fleet.service || true
         fi"
     ))?;
-    // Login scripts may have written before.
+    // Take the last line, because login scripts may print first.
     let last = output.lines().last().unwrap_or_default();
     let is_id = last.len() == 32 && last.bytes().all(|byte| byte.is_ascii_hexdigit());
     Ok(if is_id { last.to_owned() } else { String::new() })
@@ -140,7 +140,7 @@ fn owner_id(shell: &Shell) -> Result<String, DriverError> {
 
 fn adopt(shell: &Shell, session: &Session<'_>, claim: Claim) -> Result<(), DriverError> {
     let machine = session.place;
-    // Without a CA of our own, every installed engine counts as another's.
+    // Without a CA of our own, any installed engine is treated as belonging to another owner.
     let ca = fs::read_to_string(machine.dir.join("ca.pem")).unwrap_or_default();
     let found = Installation::read(shell, machine)?;
     let Some(conflict) =

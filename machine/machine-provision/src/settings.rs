@@ -26,7 +26,7 @@ pub(crate) fn merge(own: &[u8], host: &str) -> (Vec<u8>, Vec<String>) {
         let mut candidate = merged.clone();
         let added = match (candidate.get_mut(&key), value) {
             (Some(own), value) if *own == value => continue,
-            // The host's `hosts` may name a port that is meant to be served without TLS.
+            // `hosts` is not merged, because the host's list may name a port that is meant to be served without TLS.
             (Some(Value::Array(all)), Value::Array(mut more)) if key != "hosts" => {
                 more.retain(|item| !all.contains(item));
                 all.splice(..0, more);

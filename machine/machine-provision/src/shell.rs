@@ -144,7 +144,7 @@ fn pin(path: &std::path::Path, key: &HostKey, address: SocketAddr) -> Result<(),
     let line = key
         .to_known_hosts(&[name])
         .map_err(|error| DriverError::failed("could not pin the ssh host key").source(error))?;
-    // Durable: only the first key may be trusted unseen.
+    // The first pin is synced to disk, because a host key may be trusted without verification only once.
     let write = if path.exists() { write_unsynced } else { write_atomic };
     write(path, line.as_bytes(), 0o600)
         .map_err(|error| DriverError::failed("could not pin the ssh host key").source(error))

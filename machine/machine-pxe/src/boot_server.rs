@@ -194,7 +194,7 @@ impl BootServer {
             return Some(question.proxy(self.config.server, &loader));
         }
         let loader = if self.starts_shim(&question) { shim::LOADER } else { loader };
-        // A machine may be approved between our offer of a waiting address and its request for it.
+        // A machine may be approved after we offered it a temporary address, but before it requests that address.
         let mut addresses = known.address.into_iter().chain(self.waiting_address(question.mac));
         Some(match (addresses.find(|address| question.wants(*address)), &self.subnet) {
             (Some(address), Some(subnet)) => {
@@ -213,7 +213,7 @@ impl BootServer {
             Some(arch) if !self.releases.by_arch.contains_key(&arch) => {
                 Some(format!("it has {firmware}, and no image for {arch} is served; add one with --image"))
             }
-            // Few workstations have this file, and the firmware would only show that its download failed.
+            // Few workstations have the ARM64 loader, and the firmware would only show that its download failed.
             Some(Arch::Arm64) if !question.is_ipxe => self.loader(ARM64_LOADER).err(),
             Some(_) => None,
         }
@@ -236,7 +236,7 @@ impl BootServer {
     fn note_failure(&self, mac: Mac, trouble: String) {
         tracing::warn!(%mac, trouble, "a machine was not served");
         self.update(|inventory| {
-            // A running member may request an optional file.
+            // Record nothing for a running member, which may just have requested an optional file.
             if let Some(known) = inventory.machines.get_mut(&mac)
                 && known.progress != Progress::Joined
             {
@@ -383,7 +383,8 @@ impl BootServer {
         if known.uuid.zip(uuid).is_some_and(|(approved, claimed)| approved != claimed) {
             return Answer::text(403, format!("{}\n", Refused::Unapproved));
         }
-        // Approved since its lease: firmware gives up at an error, but the script asks for a new address.
+        // The machine was approved after it leased its temporary address. An error would make the firmware give up,
+        // whereas the wait script requests a new address.
         if self.waiting_address(mac).is_some_and(|address| address == peer) {
             return Answer::text(200, script::wait(mac, &self.config.base));
         }
@@ -395,7 +396,7 @@ impl BootServer {
         if is_foreign {
             return Answer::text(403, format!("{}\n", Refused::Foreign));
         }
-        // What DHCP heard of it counts where the request does not say it.
+        // Fill in the labels that the request lacks from what DHCP has learnt about the machine.
         let mut request = request.clone();
         for (key, value) in labels_of(&known) {
             let label = request.labels.entry(key).or_default();
@@ -431,7 +432,7 @@ impl BootServer {
                 selected.map(|(group, _)| crate::install::arguments(group)).transpose()?.unwrap_or_default();
             let arch = self.releases.arch_of(request)?;
             let release = self.releases.by_arch.get(&arch).ok_or(format!("no image for {arch} is served"))?;
-            // The user's words go last: the last console is the one that init writes to.
+            // The user's arguments go last, because init writes to the last console on the command line.
             let args = format!("{} {config}{install} {}", release.cmdline.trim(), self.config.cmdline);
             let absolute = |path: &str| format!("{base}/assets/{path}");
             return Ok(Boot {
@@ -515,12 +516,13 @@ impl BootServer {
             Some(Err(refused)) => return gone(refused),
             None => return lost(),
         };
-        // The router may have given the system another address than its firmware.
+        // The router may have given the booted system a different address from the one that the firmware had.
         if let (true, IpAddr::V4(address)) = (self.config.proxy, peer) {
             known.address = Some(address);
             self.update(|inventory| inventory.locate(known.mac, address));
         }
-        // While the cluster cannot be asked the secret stays good: the machine comes again.
+        // Build the config before spending the secret. If the cluster is unreachable, the secret stays valid for the
+        // machine's next attempt.
         let config = match self.host.config(&known) {
             Ok(config) => config,
             Err(reason) => {

@@ -89,7 +89,7 @@ impl Question {
                 _ => return None,
             },
             mac: Mac(packet.mac),
-            // SMBIOS keeps the first three fields the other way round.
+            // SMBIOS stores the first three fields in little-endian order.
             uuid: guid.map(|[_, bytes @ ..]| Uuid::from_bytes_le(bytes)),
             arch: value(option::ARCHITECTURE).first_chunk().copied().map_or(0, u16::from_be_bytes),
             is_ipxe,
@@ -244,7 +244,7 @@ impl Question {
             answer.add(option::GUID, &self.guid);
         }
         if self.is_ipxe {
-            // iPXE need not wait for a proxy: it has been told everything.
+            // This option tells iPXE not to wait for a DHCP proxy, since this reply has everything that iPXE needs.
             answer.add(option::IPXE, &[0xb0, 1, 1]);
         }
         self.encode(answer)

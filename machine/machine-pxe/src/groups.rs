@@ -174,7 +174,8 @@ impl Groups {
         let read: Vec<(String, Profile)> = read_all(&dir.join("profiles"), &mut problems)?;
         let mut profiles: BTreeMap<String, Profile> =
             read.iter().map(|(_, profile)| (profile.id.clone(), profile.clone())).collect();
-        // A group means the file's name, which is also the id in all but handwritten profiles.
+        // A group refers to a profile by file name, so file names override ids. The two differ only in handwritten
+        // profiles.
         profiles.extend(read);
         groups.sort_by_key(|group| std::cmp::Reverse((group.selector.len(), selectors(group))));
         let mut loaded = Self { groups, profiles, dir: dir.to_owned(), problems };

@@ -23,7 +23,7 @@ impl FromStr for Mac {
     fn from_str(text: &str) -> Result<Self, MacError> {
         let bad = || MacError(text.to_owned());
         let mac = Self::read(text.trim()).ok_or_else(bad)?;
-        // The lowest bit of the first byte marks an address of many.
+        // The lowest bit of the first byte marks a multicast address.
         if mac.0 == [0; 6] || mac.0[0] & 1 == 1 { Err(bad()) } else { Ok(mac) }
     }
 }

@@ -125,7 +125,8 @@ impl Sockets {
                 match self.http.accept() {
                     Ok((mut stream, SocketAddr::V4(peer))) => {
                         let Ok(permit) = limit.admit(&stream) else {
-                            // iPXE waits for `Retry-After` and tries again. It may have left already.
+                            // iPXE waits for `Retry-After` and tries again. The write may fail if the client has
+                            // already disconnected.
                             let _ = stream.write_all(BUSY);
                             continue;
                         };
@@ -191,7 +192,8 @@ impl Sockets {
 fn broadcast_socket(interface: &str, own: SocketAddrV4) -> io::Result<UdpSocket> {
     let fd = socket(AddressFamily::Inet, SockType::Datagram, SockFlag::SOCK_CLOEXEC, None)?;
     setsockopt(&fd, sockopt::BindToDevice, &interface.into())?;
-    // The workstation's own DHCP client has that port too. Both get broadcasts, and only the client gets the rest.
+    // The workstation's own DHCP client also binds port 68. Both sockets get broadcasts, but only that client gets
+    // unicast packets.
     setsockopt(&fd, sockopt::ReuseAddr, &(own == ALL_CLIENTS))?;
     setsockopt(&fd, sockopt::Broadcast, &true)?;
     bind(fd.as_raw_fd(), &SockaddrIn::from(own))?;
@@ -251,7 +253,7 @@ fn serve_boot_server(service: &dyn Service, socket: &UdpSocket, stop: &AtomicBoo
 
 fn serve_tftp(service: &dyn Service, socket: &UdpSocket, stop: &AtomicBool) {
     let mut buffer = [0; 2048];
-    // One socket serves all: a transfer is known by its client's address and port.
+    // All transfers share one socket, and are identified by the client's address and port.
     let mut transfers: BTreeMap<SocketAddrV4, Transfer> = BTreeMap::new();
     let mut next_tick = Instant::now();
     while !stop.load(Ordering::SeqCst) {
@@ -312,7 +314,7 @@ fn answer(service: &dyn Service, mut stream: TcpStream, peer: Ipv4Addr, stop: &A
     let mut head = Vec::new();
     let mut buffer = [0; 1024];
     while !head.windows(4).any(|window| window == b"\r\n\r\n") && head.len() < MAX_HEAD {
-        // No time left is an error, too.
+        // A zero timeout is an error, so this also fails once the deadline has passed.
         stream.set_read_timeout(Some(deadline.saturating_duration_since(Instant::now())))?;
         match stream.read(&mut buffer)? {
             0 => return Ok(()),

@@ -80,7 +80,7 @@ impl Groups {
 
     fn filled(&self, dir: &str, id: &str, group: &Group, request: &Request) -> Result<String, GroupsError> {
         let text = self.file(dir, id)?;
-        // Beyond matchbox's variables the labels can be named directly.
+        // In addition to matchbox's variables, a template can refer to the labels directly.
         let labels = request.labels.iter().map(|(key, value)| (key.clone(), Value::String(value.clone())));
         let mut all: Map<String, Value> = labels.collect();
         all.extend(variables(group, request));
@@ -120,7 +120,7 @@ impl Request {
     pub fn parse(query: &str) -> Self {
         let mut labels = Labels::new();
         for (key, value) in url::form_urlencoded::parse(query.as_bytes()) {
-            // Of a parameter that is there twice the first counts.
+            // If a parameter is repeated, its first value wins.
             labels.entry(key.into_owned()).or_insert_with(|| value.into_owned());
         }
         if let Some(mac) = labels.remove("mac")

@@ -138,7 +138,7 @@ impl Transfer {
     /// The next block that a pipelined transfer may send before the earlier ones are acknowledged.
     pub(crate) fn next_ahead(&mut self) -> Option<Vec<u8>> {
         let is_in_window = self.block > 0 && self.highest + 1 < self.block + self.window?;
-        // After a loss, GRUB would take a number that has wrapped around for an old one, and acknowledge it.
+        // After a packet loss, GRUB would mistake a wrapped block number for an old block, and acknowledge it.
         let wraps = self.highest & 0xffff == 0xffff;
         if !is_in_window || wraps || self.highest == self.final_block() {
             return None;

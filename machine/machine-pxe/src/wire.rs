@@ -188,7 +188,7 @@ impl<'a> Server<'a> {
 
     fn dhcp(&mut self, question: &Datagram<'_>) -> io::Result<()> {
         let Some(answer) = self.boot_server.dhcp_on(question.to.1, question.payload) else { return Ok(()) };
-        // A client without an address hears only what everybody hears.
+        // A client without an address receives only broadcasts.
         let to = match question.from {
             (address, port) if !address.is_unspecified() => (address, port),
             _ => (Ipv4Addr::BROADCAST, 68),
@@ -250,7 +250,7 @@ impl<'a> Server<'a> {
             }
         }
         over.iter().for_each(|client| drop(self.transfers.remove(client)));
-        // What is written after a poll leaves with the next.
+        // Poll repeatedly, because data that is written after one poll is sent only by the next poll.
         for _ in 0..2 {
             let stamp = self.stamp();
             self.interface.poll(stamp, &mut self.port, &mut self.sockets);

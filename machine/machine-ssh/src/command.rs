@@ -78,10 +78,11 @@ impl Session {
             Some(command) => channel.exec(true, command).await?,
             None => channel.request_shell(true).await?,
         }
-        // Beside the loop below: while it waits for the server to take more, output must flow.
+        // Input is copied concurrently with the loop below, because output must keep flowing while the copy waits for
+        // the server to accept more.
         let mut writer = channel.make_writer();
         let pump = async move {
-            // A command that no longer reads closes its side; that is its business.
+            // A command may stop reading and close its input, which is not an error.
             let mut input = BufReader::with_capacity(INPUT_BUFFER, input);
             let copied = tokio::io::copy_buf(&mut input, &mut writer).await.is_ok();
             let _ = writer.shutdown().await;

@@ -109,7 +109,7 @@ impl Files {
         let io = |error: std::io::Error| remote(SftpError::IO(error.to_string()));
         file.write_all(contents).await.map_err(io)?;
         file.shutdown().await.map_err(io)?;
-        // Not every server replaces by a rename; then the old one goes first.
+        // Some servers refuse to rename over an existing file. In that case, remove the old file first.
         if self.sftp.rename(&beside, path).await.is_err() {
             self.sftp.remove_file(path).await.map_err(remote)?;
             self.sftp.rename(&beside, path).await.map_err(remote)?;
@@ -149,7 +149,7 @@ impl Files {
     /// Expands a path that contains `*`, `?` or `[…]` to the matching files on the machine, as the machine's shell
     /// would.
     async fn matching(&self, path: &str) -> Result<Vec<String>, CopyError> {
-        // A file may really be called so.
+        // A file's real name may contain these characters.
         if !path.contains(['*', '?', '[']) || self.sftp.metadata(path).await.is_ok() {
             return Ok(vec![path.to_owned()]);
         }
@@ -165,7 +165,7 @@ impl Files {
                     continue;
                 }
                 let dir = if base.is_empty() { "." } else { base.as_str() };
-                // What is no directory, or may not be read, has nothing that fits.
+                // A path that is not a readable directory has no matches.
                 let Ok(entries) = self.sftp.read_dir(dir).await else { continue };
                 let names = entries.map(|entry| entry.file_name()).filter(|name| fits(&pattern, name));
                 next.extend(names.map(|name| format!("{base}{name}/")));
@@ -218,10 +218,10 @@ impl Files {
         let mut final_mode = None;
         if !exists {
             self.sftp.create_dir(remote).await.map_err(remote_error)?;
-            // What the machine gave it is all, less the umask there.
+            // The new directory has all permissions except those that the machine's umask removes.
             let given = self.sftp.metadata(remote).await.map_err(remote_error)?.permissions.unwrap_or(0o755);
             let own = mode & given & 0o777;
-            // Before anything is in it. We must be able to write until all is.
+            // Set the mode while the directory is still empty, but keep our own access until everything is copied.
             self.sftp.set_metadata(remote, permissions(own | 0o700)).await.map_err(remote_error)?;
             final_mode = Some(own).filter(|own| own | 0o700 != *own);
         }
@@ -247,7 +247,7 @@ impl Files {
         let mut from = tokio::fs::File::open(local).await.map_err(local_error)?;
         let attributes = FileAttributes { permissions: Some(mode), ..FileAttributes::empty() };
         let flags = OpenFlags::CREATE | OpenFlags::TRUNCATE | OpenFlags::WRITE;
-        // The mode is for a new file, less the umask there.
+        // The mode applies only to a new file, and the machine's umask restricts it.
         let mut to = self
             .sftp
             .open_with_flags_and_attributes(remote, flags, attributes)
@@ -279,7 +279,7 @@ impl Files {
         }
         let local_error = |source| CopyError::Local { path: local.display().to_string(), source };
         let mode = attributes.permissions.unwrap_or(0o755) & 0o777;
-        // We must be able to write until all is in it. The system takes the umask off.
+        // We need write access to the directory until everything is copied. The kernel applies the umask.
         let made = DirBuilder::new().mode(mode | 0o700).create(local);
         let is_new = match made {
             Ok(()) => true,

@@ -47,7 +47,7 @@ impl Session {
     pub async fn listen(&self, remote: &Endpoint, local: Endpoint) -> Result<Endpoint, SshError> {
         match remote {
             Endpoint::Port(address, port) => {
-                // Before the request, since a connection may follow its reply at once.
+                // Add the route before sending the request, because a connection may arrive right after the reply.
                 self.routes.add(Origin::Port(address.clone(), (*port).into()), local.clone());
                 let chosen = self.handle.tcpip_forward(address, (*port).into()).await?;
                 let port = if *port == 0 { u16::try_from(chosen).unwrap_or_default() } else { *port };
@@ -109,7 +109,7 @@ impl Routes {
             match timeout(CONNECT_LIMIT, connect(&local)).await.unwrap_or_else(|late| Err(late.into())) {
                 Ok(mut stream) => {
                     reply.accept().await;
-                    // Either side may end as it likes.
+                    // Errors are ignored, because either side may drop the connection at any time.
                     let _ = copy_bidirectional(&mut channel.into_stream(), &mut stream).await;
                 }
                 Err(error) => {

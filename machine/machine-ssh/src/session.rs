@@ -141,7 +141,7 @@ impl Session {
         let address = target.address;
         let stream =
             TcpStream::connect(address).await.map_err(|source| SshError::Connect { address, source })?;
-        // Without it a keystroke may wait for the last one's acknowledgement.
+        // Without `TCP_NODELAY`, a keystroke may be delayed until the previous one is acknowledged.
         let _ = stream.set_nodelay(true);
         let seen = Arc::new(Mutex::new(None));
         let routes = Arc::new(Routes::new());

@@ -80,6 +80,6 @@ async fn carry(
     mut here: impl AsyncRead + AsyncWrite + Unpin,
     mut there: impl AsyncRead + AsyncWrite + Unpin,
 ) {
-    // Either side may end as it likes.
+    // Errors are ignored, because either side may drop the connection at any time.
     let _ = copy_bidirectional(&mut here, &mut there).await;
 }

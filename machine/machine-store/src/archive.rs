@@ -92,7 +92,7 @@ impl<W: Write> Archive<W> {
         header.set_size(size);
         header.set_mode(0o600);
         header.set_mtime(0);
-        // A file that grows meanwhile would break all that follows.
+        // Read at most `size` bytes, because a file that grows meanwhile would corrupt the rest of the archive.
         let mut source = HashingReader::new(source.take(size), give_up);
         let added = self.tar.append_data(&mut header, name, &mut source);
         added.map_err(|source| ArchiveError::Add { name: name.to_owned(), source })?;
@@ -133,11 +133,11 @@ pub fn read_archive<E: From<ArchiveError>>(
         }
         let mut summed = HashingReader::new(&mut entry, give_up);
         take(&name, size, &mut summed)?;
-        // What was not asked for counts as well.
+        // The checksum also covers the bytes that `take` did not read.
         io::copy(&mut summed, &mut io::sink()).map_err(damaged)?;
         found.insert(name, summed.digest());
     }
-    // The decoder checks its own sum at the very end.
+    // Read to the end of the stream, where the decoder verifies its own checksum.
     io::copy(&mut tar.into_inner(), &mut io::sink()).map_err(damaged)?;
     let sums = sums.ok_or_else(|| content("its end is missing".to_owned()))?;
     let listed: BTreeMap<String, String> = sums
@@ -173,7 +173,7 @@ impl<'a, R: Read> HashingReader<'a, R> {
 impl<R: Read> Read for HashingReader<'_, R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         if (self.give_up)() {
-            // Not `Interrupted`: that would be tried again.
+            // Avoid `ErrorKind::Interrupted`, because callers would retry the read.
             return Err(io::Error::other("interrupted"));
         }
         let count = self.source.read(buffer)?;

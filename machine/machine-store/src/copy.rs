@@ -161,7 +161,7 @@ mod tests {
         let to = dir.path().join("to");
         fs::write(&from, "data").expect("written");
         match copy_file(&from, &to, &|| true) {
-            // The filesystem shares contents: there was nothing to wait for.
+            // The filesystem cloned the file at once, so there was no copy to cancel.
             Ok(()) => assert_eq!(fs::read(&to).expect("there"), b"data"),
             Err(error) => {
                 assert!(matches!(error, StoreError::Cancelled(_)), "{error}");

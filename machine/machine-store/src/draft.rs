@@ -31,7 +31,7 @@ impl Draft {
         let name = target.file_name().unwrap_or_default().to_string_lossy().into_owned();
         for entry in fs::read_dir(parent).map_err(failed)?.flatten() {
             if name_of(&entry.file_name().to_string_lossy()) == Some(&name) {
-                // Best effort: it is only in the way of others.
+                // Best effort: a leftover draft does not block this one.
                 let _ = fs::remove_dir_all(entry.path());
             }
         }

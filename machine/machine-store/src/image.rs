@@ -122,7 +122,7 @@ impl Image {
                 Ok(sync_dir(&store.images()).map_err(failed)?)
             });
             if result.is_err() {
-                // Best effort: the error is the one that counts.
+                // Best effort: the error in `result` is the one to report.
                 let _ = fs::remove_dir_all(&temporary);
             }
             result?;
@@ -176,7 +176,7 @@ impl Image {
     /// Reads every byte again and compares it with the manifest.
     pub fn verify(&self) -> Result<(), ImageError> {
         self.check_manifest()?;
-        // Whatever the outcome, the old verdict no longer counts.
+        // Whatever the outcome, the stamp of the previous verification no longer applies.
         let _ = fs::remove_file(self.dir.join(STAMP));
         for (name, file) in &self.manifest.files {
             let path = self.dir.join(name);
@@ -251,7 +251,7 @@ fn read_manifest(dir: &Path) -> Result<(Vec<u8>, Manifest), ImageError> {
         format: u32,
     }
     let invalid = |source| ImageError::Manifest { path: path.clone(), source };
-    // First, because another format may have other fields.
+    // Check the format first, because another format may have different fields.
     let Header { format } = serde_json::from_slice(&bytes).map_err(invalid)?;
     if format != FORMAT {
         return Err(ImageError::Format { path, found: format });
@@ -302,11 +302,11 @@ fn copy_release(source: &Path, target: &Path, manifest: &Manifest, bytes: &[u8])
         copy.sync_all().map_err(write_error(&to))?;
     }
     write_atomic(&target.join(MANIFEST_FILE), bytes, 0o600)?;
-    // Machines that install this release check it.
+    // Copy the signature too, because machines check it when they install this release.
     if let Ok(signature) = fs::read(source.join(SIGNATURE_FILE)) {
         write_atomic(&target.join(SIGNATURE_FILE), &signature, 0o600)?;
     }
-    // The copy is what was hashed, so this look is the verdict.
+    // The files were hashed while they were copied, so they can be stamped as verified now.
     let image = Image { id: String::new(), dir: target.to_owned(), manifest: manifest.clone() };
     let stamp = serde_json::to_vec(&image.stamps()?).expect("a stamp is plain JSON");
     Ok(write_atomic(&target.join(STAMP), &stamp, 0o600)?)

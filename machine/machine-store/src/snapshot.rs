@@ -90,7 +90,7 @@ impl Snapshots {
     /// Removes a snapshot.
     pub fn remove(&self, name: &str) -> Result<(), StoreError> {
         let path = self.dir.join(name);
-        // First out of sight, then piece by piece: no reader sees half of it.
+        // Rename the directory before deleting its files, so that no reader sees a partly removed snapshot.
         let aside = replace_file::unique_temporary(&path);
         let failed = |source| StoreError::Remove { path: path.clone(), source };
         fs::rename(&path, &aside).map_err(failed)?;
@@ -101,7 +101,7 @@ impl Snapshots {
     fn sweep(&self) {
         for entry in fs::read_dir(&self.dir).into_iter().flatten().flatten() {
             if name_of(&entry.file_name().to_string_lossy()).is_some() {
-                // Best effort: it is out of sight, and the next sweep tries again.
+                // Best effort: the directory is hidden, and the next sweep tries again.
                 let _ = fs::remove_dir_all(entry.path());
             }
         }
@@ -112,7 +112,7 @@ impl Snapshots {
         let text = crate::read(&path)?;
         let mut snapshot: Snapshot =
             serde_json::from_slice(&text).map_err(|source| StoreError::Parse { path, source })?;
-        // The directory's name counts, as a machine's.
+        // The directory's name overrides the name in the record, as it does for a machine.
         name.clone_into(&mut snapshot.name);
         snapshot.size = fs::metadata(self.disk(name)).map_or(0, |metadata| metadata.blocks() * 512);
         Ok(snapshot)

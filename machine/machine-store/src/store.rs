@@ -269,7 +269,7 @@ impl Store {
         let bytes = crate::read(&path)?;
         reject_newer(&path, &bytes)?;
         let record = Record::from_json(&bytes).map_err(|source| StoreError::Parse { path, source })?;
-        // docker-machine keeps the name twice, and the directory's counts.
+        // docker-machine stores the name both in the record and as the directory's name. The directory's name wins.
         Ok(Record { name: name.clone(), ..record })
     }
 
@@ -278,7 +278,7 @@ impl Store {
     /// The record is synced to disk only once `create` has reached the driver. Before that, the driver has created
     /// nothing that could outlive a crash of the workstation, so the record need not survive a crash either.
     pub fn save(&self, record: &Record) -> Result<(), StoreError> {
-        // This name refers to this machine from now on.
+        // This name now refers to this machine, so remove any note that redirects it to a renamed machine.
         let _ = fs::remove_file(self.root.join(RENAMED).join(record.name.as_str()));
         self.save_in(&self.machine(&record.name), record)
     }
@@ -311,7 +311,7 @@ impl Store {
     /// Returns the current name of the machine that once had this name, following any number of renames.
     fn new_name(&self, name: &MachineName) -> Option<MachineName> {
         let mut name = name.clone();
-        // Names may go round in a circle.
+        // The loop is bounded, because renames may form a cycle.
         for _ in 0..16 {
             name =
                 fs::read_to_string(self.root.join(RENAMED).join(name.as_str())).ok()?.trim().parse().ok()?;
@@ -330,7 +330,7 @@ impl Store {
             let name = draft::name_of(&file.to_string_lossy()).and_then(|name| name.parse().ok());
             let Some(name) = name else { continue };
             if let Ok(_lock) = self.lock_machine(&name, Duration::ZERO, &|| false) {
-                // Best effort: it is out of sight, and the next sweep tries again.
+                // Best effort: the directory is hidden, and the next sweep tries again.
                 let _ = fs::remove_dir_all(entry.path());
             }
         }
@@ -348,7 +348,7 @@ impl Store {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
             other => other.map_err(failed(&dir))?,
         }
-        // Not a directory: someone put a file there. It goes as well.
+        // If a file was put in place of the machine's directory, remove that file.
         let result = if aside.is_dir() { fs::remove_dir_all(&aside) } else { fs::remove_file(&aside) };
         result.map_err(failed(&aside))?;
         sync_dir(&self.root.join("machines")).map_err(failed(&dir))

@@ -85,7 +85,7 @@ fn wrap(to: Mac, from: Ipv4Addr, payload: &[u8]) -> Vec<u8> {
     frame.extend(ip);
     frame.extend([0, 67, 0, 68]);
     frame.extend(length(UDP + payload.len()));
-    // No UDP checksum: it is optional, and these frames never leave this process's memory.
+    // No UDP checksum: it is optional, and these frames only cross a local socket.
     frame.extend([0, 0]);
     frame.extend(payload);
     frame
@@ -161,7 +161,7 @@ pub(crate) mod tests {
         let mut leases = Leases::default();
         let whole = request_frame(Mac([2, 0, 0, 0, 0, 1]), DISCOVER, &[50, 4, 10, 88, 0, 10]);
         for end in 0..whole.len() {
-            // Never a panic, whatever is cut off.
+            // A truncated frame must never cause a panic.
             let _ = answer(&whole[..end], network, &mut leases);
         }
         let mut arp = whole.clone();

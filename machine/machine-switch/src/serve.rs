@@ -113,7 +113,7 @@ async fn listen(options: &Options) -> Result<UnixListener, ServeError> {
     if UnixStream::connect(path).await.is_ok() {
         return Err(ServeError::Taken(path.clone()));
     }
-    // Bound beside and renamed, so that the socket is never there without a listener.
+    // Bind under a temporary name and then rename, so that the socket never appears without a listener.
     let beside = path.with_extension(format!("{}.new", std::process::id()));
     let _ = std::fs::remove_file(&beside);
     let listener = UnixListener::bind(&beside).map_err(failed)?;
@@ -164,7 +164,7 @@ async fn send(mut frames: Receiver<Arc<[u8]>>, writer: OwnedWriteHalf) -> io::Re
         while let Ok(frame) = frames.try_recv() {
             write(&mut writer, &frame).await?;
         }
-        // A machine that stands still must not keep its connection's memory for ever.
+        // A machine that has stopped reading must not hold its connection's buffers for ever.
         timeout(Duration::from_secs(60), writer.flush()).await??;
     }
     Ok(())
@@ -181,7 +181,7 @@ async fn write(writer: &mut BufWriter<OwnedWriteHalf>, frame: &[u8]) -> io::Resu
 
 impl Switch {
     fn with<T>(&self, work: impl FnOnce(&mut Shared) -> T) -> T {
-        // A panic elsewhere leaves tables that are still good to forward by.
+        // Ignore poisoning: after a panic elsewhere, the tables are still usable for forwarding.
         work(&mut self.shared.lock().unwrap_or_else(std::sync::PoisonError::into_inner))
     }
 
@@ -197,7 +197,7 @@ impl Switch {
                 && let Some((answer, is_new)) = dhcp::answer(&frame, self.options.network, &mut shared.leases)
             {
                 if let Some(sender) = shared.ports.get(&port) {
-                    // A full queue drops it; the client asks again.
+                    // If the queue is full, the answer is dropped and the client retries.
                     let _ = sender.try_send(answer.into());
                 }
                 return is_new.then(|| shared.leases.to_text());
@@ -304,7 +304,7 @@ mod tests {
         let mut c = connect(&options).await;
         assert!(matches!(serve(options.clone()).await, Err(ServeError::Taken(_))));
         let hello = frame([0xff; 6], 1, b"hello");
-        // A connection is a port only once the switch took it.
+        // A connection becomes a port only once the switch has accepted it, which the DHCP answers confirm.
         send_frame(&mut b, &request_frame(Mac([2, 0, 0, 0, 0, 2]), 1, &[])).await;
         send_frame(&mut c, &request_frame(Mac([2, 0, 0, 0, 0, 3]), 1, &[])).await;
         assert_eq!(hear(&mut b).await[..6], [2, 0, 0, 0, 0, 2]);

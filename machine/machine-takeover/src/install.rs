@@ -26,7 +26,7 @@ pub(crate) fn is_under_way(shell: &Shell) -> Result<bool, DriverError> {
 
 /// Makes the installer write the disk. A broken connection is not an error once the installer has received the command.
 pub(crate) fn install(shell: &Shell, record: &mut Record, session: &Session<'_>) -> Result<(), DriverError> {
-    // A disk that an earlier attempt has begun to write can no longer be recognised.
+    // Look for the disk only once, because it cannot be recognised after an earlier attempt has begun to write it.
     if !exists(shell, "disk")? {
         // This begins the deadline again.
         shell.run("echo >/dev/watchdog0")?;

@@ -19,7 +19,7 @@ const PIECE: usize = 8 << 20;
 
 pub(crate) fn jump(plan: Plan, request: &dyn Request, session: &Session<'_>) -> Result<Record, DriverError> {
     let Plan { facts, image, disk, kept, directory } = plan;
-    // A new session, since the question may have been open for long.
+    // Log in again, because the user may have taken a long time to answer the confirmation prompt.
     let shell = request.log_in(session)?;
     let host_key = KeyPair::generate("")
         .map_err(|error| DriverError::failed("could not create an ssh key").source(error))?;
@@ -49,7 +49,7 @@ pub(crate) fn jump(plan: Plan, request: &dyn Request, session: &Session<'_>) -> 
         "exec 3<{directory}/kexec; rm -rf {directory}; trap '' HUP; (sleep 1; {start}) </dev/null >{LOG} 2>&1 &"
     );
     if let Err(error) = shell.root(&format!("sh -c {}", quote(&script))) {
-        // The command may have arrived, which only waiting shows.
+        // The command may have arrived despite the error. Only waiting for our system will show that.
         crate::warn(session, error.message);
     }
     step(session, "starting our system in its memory");

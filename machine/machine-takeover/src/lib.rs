@@ -150,7 +150,7 @@ fn returned(record: &Record, machine: &MachineDir) -> DriverError {
 }
 
 fn survey(shell: &Shell) -> Result<Facts, DriverError> {
-    // The braces make the shell read all of it before any command can.
+    // The braces make the shell read the whole script before any of its commands can consume standard input.
     let output = shell.root_with("sh", format!("{{\n{SURVEY}\n}}\n").as_bytes())?;
     Facts::parse(&output).map_err(refused)
 }

@@ -42,7 +42,7 @@ pub(crate) fn make(request: &dyn Request, session: &Session<'_>) -> Result<Optio
     let named = request.disk().map(resolve).transpose()?;
     let choice = disk::choose(&facts, named.as_deref()).map_err(refused)?;
 
-    // Behind NAT, the server's own end differs from what this workstation dials.
+    // Behind NAT, the server's own address and port differ from those that this workstation connects to.
     let connection = last_line(&shell, "echo $SSH_CONNECTION")?;
     let mut own_end = connection.split(' ').skip(2);
     let address = own_end.next().and_then(|address| address.parse::<IpAddr>().ok());

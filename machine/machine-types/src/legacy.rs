@@ -27,7 +27,7 @@ pub(crate) fn upgrade(mut record: Value, text: &[u8]) -> Value {
         if let Some(paths) = options.get_mut("AuthOptions").and_then(Value::as_object_mut) {
             paths.values_mut().for_each(|path| make_relative(path, &store));
         }
-        // docker-machine has a field of this name, with a text that means nothing.
+        // docker-machine has a `Driver` field here, whose text is meaningless.
         if let Some(options) = options.as_object_mut() {
             options.remove("Driver");
         }

@@ -110,7 +110,7 @@ impl<H: FnMut(&[IoSlice<'_>], &mut [IoSliceMut<'_>]) -> Reply> Device<H> {
         let is_ready = |position: usize| fds[position].any() == Some(true);
         for (position, (index, mut kick)) in kicks().enumerate() {
             if is_ready(2 + position) {
-                // It only resets the counter.
+                // The read only resets the eventfd's counter.
                 let _ = kick.read(&mut [0; 8]);
                 if index == FORGETS {
                     self.forgets_due.get_or_insert_with(|| Instant::now() + FORGET_DELAY);
@@ -190,7 +190,8 @@ impl<H: FnMut(&[IoSlice<'_>], &mut [IoSliceMut<'_>]) -> Reply> Device<H> {
                 self.rings.iter_mut().for_each(|ring| ring.queue.set_event_idx(has_event_index));
             }
             message::GET_PROTOCOL_FEATURES => message.reply(qemu, &[0; 8])?,
-            // A ring runs from its `SET_VRING_KICK` to its `GET_VRING_BASE`: not every QEMU enables it.
+            // Not every QEMU sends `SET_VRING_ENABLE`, so a ring runs from its `SET_VRING_KICK` to its
+            // `GET_VRING_BASE`.
             message::SET_VRING_ENABLE | message::SET_PROTOCOL_FEATURES => {}
             message::SET_OWNER | message::RESET_OWNER | message::SET_VRING_ERR => {}
             message::SET_MEM_TABLE => self.memory = Memory::map(&mut message)?,

@@ -77,7 +77,7 @@ impl Ring {
 
     pub(crate) fn interrupt(&self) {
         if let Some(mut call) = self.call.as_ref() {
-            // It fails only if interrupts are pending anyway.
+            // The write fails only if interrupts are pending anyway.
             let _ = call.write(&1_u64.to_ne_bytes());
         }
     }

@@ -54,8 +54,8 @@ pub enum Attached {
 
 /// Runs a file server, until its machine is off.
 pub fn run(context: &Context, name: &MachineName, number: Option<u32>) -> Result<ExitCode, Failure> {
-    // Away from the terminal: its Ctrl-C is not meant for us. A leader of a group cannot do this, but then a user
-    // started us by hand.
+    // Detach from the terminal, so that Ctrl-C there does not end this process. The call fails for a process group
+    // leader, which means that a user started this command by hand.
     let _ = nix::unistd::setsid();
     match number {
         Some(number) => serial::run(context, name, number),
@@ -87,7 +87,7 @@ pub fn ensure_all(context: &Context, machine: &mut Machine, observer: &dyn Obser
         return Ok(());
     }
     for directory in machine.driver.directories().iter().filter(|directory| directory.source.is_dir()) {
-        // The machine is more than its directories.
+        // A failure is only a warning, because the machine is still useful without this directory.
         if let Err(failure) = serial::ensure(context, machine, directory) {
             context.cancel().check()?;
             observer.notice(Event::Warning(failure.message));
@@ -115,7 +115,7 @@ pub fn report_missing(machine: &Machine, observer: &dyn Observer) {
 /// later shares.
 pub(crate) fn warm_up(context: &Context, name: &MachineName) {
     if let Ok(machine) = Machine::load(context, name) {
-        // Without it the first share takes a little longer.
+        // If this fails, mounting the first share just takes a little longer.
         let _ = client::query(&machine.place, &Request::Prepare);
     }
 }
@@ -148,7 +148,7 @@ pub(crate) fn share(
         }
     }
     let (mut machine, _lock) = locked(context, name)?;
-    // It fails unless the machine runs.
+    // `url` fails unless the machine is running or starting.
     machine.url()?;
     let has_server = has_server(context, &mut machine, &Silent)?;
     let change = Change { context, observer: &Silent, has_server, is_on: true };
@@ -164,7 +164,8 @@ pub(crate) fn share(
         .hint("copy what the container needs to another directory, and bind that"));
     }
     let all = machine.driver.directories();
-    // A container keeps a virtiofs share that is replaced, but loses a serial port.
+    // Replace shares only with virtiofs. A container keeps access to a replaced virtiofs share, but would lose a share
+    // that uses a serial port.
     let replaces =
         |new: &Directory, old: &Directory| has_server && old.is_on_demand() && new.includes(old, &closed);
     let new = directory::on_demand(&all, source, read_only, machine.driver.login_user(), replaces);
@@ -241,7 +242,7 @@ pub fn detach(
 ) -> Result<(), Failure> {
     machine
         .drive(context, observer, READY_LIMIT, |driver, session| driver.remove_directory(session, number))?;
-    // Without a server nothing is served, and the next one reads the record.
+    // If no server is running, nothing is being served, and the next server reads the updated record.
     let _ = client::query(&machine.place, &Request::sync(&machine.place, number));
     Ok(())
 }

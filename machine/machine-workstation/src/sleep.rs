@@ -33,7 +33,7 @@ pub fn check(context: &Context, machine: &Machine, delay: Delay) -> Result<(), F
             Failure::new(format!("`{name}` is in cluster `{cluster}`, and members never sleep")).hint(stop)
         );
     }
-    // A machine with a boot disk may have updated itself.
+    // A machine with a boot disk may have updated itself, so its recorded image may be out of date.
     if machine.record.driver["Boot"].is_string() {
         return Ok(());
     }

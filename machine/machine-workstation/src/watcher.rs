@@ -51,7 +51,7 @@ pub fn run(context: &Context, name: &MachineName) -> Result<ExitCode, Failure> {
     let load = || {
         let mut machine = Machine::load(context, name)?;
         machine.driver.set_file_server(background::server_command(&machine.place));
-        // The machine may be renamed, and the store may move.
+        // Use a relative path, because the machine may be renamed and the store may move.
         machine.place.dir = ".".into();
         Ok::<_, Failure>(machine)
     };
@@ -64,7 +64,7 @@ pub fn run(context: &Context, name: &MachineName) -> Result<ExitCode, Failure> {
     // A chore that waits for the machine must not delay its shutdown. The thread ends with the process.
     let (round, rounds) = sync_channel(1);
     thread::spawn(move || do_chores(for_chores, &rounds));
-    // Without one of them its event is only noticed later.
+    // If one of these sources is unavailable, its events are just noticed later.
     let events: Vec<_> =
         [Notifications::of_signals(&SIGNALS), Notifications::of_routes()].into_iter().flatten().collect();
     let mut last_event = Instant::now();
@@ -72,7 +72,7 @@ pub fn run(context: &Context, name: &MachineName) -> Result<ExitCode, Failure> {
         let sources = [exit.as_fd()].into_iter().chain(events.iter().map(Notifications::as_fd));
         let mut sources: Vec<_> = sources.map(|source| PollFd::new(source, PollFlags::POLLIN)).collect();
         let pause = if last_event.elapsed() < ALERT { TICK_MILLISECONDS } else { IDLE_MILLISECONDS };
-        // An interruption is one more round.
+        // An interrupted `poll` just causes an extra round.
         let _ = poll(&mut sources, pause);
         if sources[0].any() == Some(true) {
             return Ok(ExitCode::SUCCESS);
@@ -83,14 +83,15 @@ pub fn run(context: &Context, name: &MachineName) -> Result<ExitCode, Failure> {
         if workstation_os::has_pending_signal(pid, &SIGNALS) {
             shut_down(&mut machine, pid, &exit);
         } else {
-            // One round that waits is enough.
+            // If a round of chores is already queued, there is no need for another.
             let _ = round.try_send(());
         }
     }
 }
 
 fn shut_down(machine: &mut Machine, pid: i32, exit: &OwnedFd) {
-    // In case the workstation does not wait for slow containers. Otherwise the shutdown syncs too.
+    // Sync now, in case the workstation does not wait for slow containers to stop. A shutdown that completes also
+    // syncs.
     let _ = output_as_root(machine, "sync", SYNC_LIMIT);
     let start = Instant::now();
     loop {
@@ -100,7 +101,7 @@ fn shut_down(machine: &mut Machine, pid: i32, exit: &OwnedFd) {
             return;
         }
         if stopped.is_ok() || start.elapsed() > READY_LIMIT {
-            // QEMU hangs, or its directory is gone. If it ends by itself just now, that is as good.
+            // QEMU hangs, or its directory is gone. The kill fails harmlessly if QEMU has just exited.
             let _ = kill(Pid::from_raw(pid), Signal::SIGKILL);
             return;
         }
@@ -120,7 +121,7 @@ fn do_chores(mut machine: Machine, rounds: &Receiver<()>) {
         if !is_halted {
             network.update(&machine);
         } else if has_room() {
-            // The next round is another chance.
+            // If this fails, the next round tries again.
             let _ = drive(&mut machine, |driver, session| driver.resume(session));
         }
     }

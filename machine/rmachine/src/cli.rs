@@ -13,7 +13,7 @@ use crate::commands::Command;
 #[command(name = "rmachine", version = concat!("version ", env!("CARGO_PKG_VERSION")))]
 #[command(arg_required_else_help = true, subcommand_required = true)]
 #[command(max_term_width = 80, disable_help_subcommand = false, disable_version_flag = true)]
-// As docker-machine takes it: the last of two equal flags counts.
+// If a flag is repeated, its last value wins, as in docker-machine.
 #[command(args_override_self = true)]
 #[command(after_help = "`rmachine COMMAND --help` explains a command, with examples.")]
 pub(crate) struct Cli {

@@ -84,7 +84,7 @@ pub(crate) fn check(
         Failure::because(format!("Kubernetes' keys of {} are damaged", backup.origin), &error)
     })?;
     let Some(record) = installed(context, name)? else { return Ok(Some(saved)) };
-    // A rotation replaces all other keys.
+    // The encryption key identifies the installation, because a rotation replaces all its other keys.
     if directory(context, name).installation(&record.settings)?.secrets.encryption_key
         == saved.secrets.encryption_key
     {
@@ -124,7 +124,7 @@ pub(crate) fn adopt(context: &Context, name: &MachineName, saved: &Installation)
     settings.serial = 0;
     let former = installed(context, name)?;
     if former.is_some() {
-        // The unit that joins has run already.
+        // Run `kubed join` directly, because the unit that normally runs it has run already.
         for machine in cluster::all_machines(context, name)? {
             failure::warn(run_as_root(&machine, JOIN));
         }

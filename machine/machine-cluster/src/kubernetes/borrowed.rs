@@ -80,7 +80,7 @@ impl Keys<'_> {
         if !directory.exists() {
             directory.create(&settings, Some(&secrets))?;
         } else if directory.ca()? != secrets.ca && self.lock.is_some() {
-            // They are from before a rotation.
+            // The local keys date from before a rotation.
             directory.set_secrets(&secrets)?;
         }
         Ok(directory.update(&|record| {
@@ -127,7 +127,7 @@ pub(crate) fn follow_rotation(
 /// Reads a manager's Kubernetes installation. Returns `None` for a worker, or a machine that does not answer.
 fn read(machine: &Machine) -> Option<Installation> {
     let shell = ssh::shell(machine).ok()?;
-    // Login scripts may write before the file, which has one line.
+    // The file has one line. Take the last line of the output, because login scripts may print first.
     let file =
         |path| serde_json::from_str::<Value>(shell.root(&format!("cat {path}")).ok()?.lines().last()?).ok();
     Some(Installation {

@@ -36,7 +36,7 @@ pub fn drain(context: &Context, departure: &Departure, force: bool) -> Result<()
     let kv = Kv::of(context, cluster)?;
     let move_pods = || -> Result<(), Failure> {
         let client = directory(context, cluster).client(forwarder::ensure(context, cluster)?)?;
-        // All first, so that no pod moves to another of them.
+        // Start draining all the machines before waiting for any, so that no pod moves to another departing machine.
         machines.iter().try_for_each(|machine| kv.drain_machine(machine.record.id))?;
         for name in machines.iter().map(|machine| &machine.record.name) {
             Printer::new(name).step("moving its pods to other nodes");

@@ -110,7 +110,7 @@ fn is_on(machine: &Machine) -> bool {
 
 /// Runs the forwarder on the listening socket that it gets as standard input.
 pub fn run(context: &Context, name: &MachineName) -> Result<ExitCode, Failure> {
-    // Away from the terminal: its Ctrl-C is not meant for us.
+    // Detach from the terminal, so that Ctrl-C there does not end this process.
     let _ = nix::unistd::setsid();
     connection_limit::raise_descriptor_limit();
     let failed = |error: io::Error| Failure::because("could not serve the port on standard input", &error);

@@ -59,7 +59,7 @@ pub fn plan(context: &Context, name: &MachineName, request: &Request) -> Result<
                 }
                 managers.push(manager);
             }
-            // It follows the others when it is back.
+            // The settings are unchanged, so skip this manager. It catches up with the others when it is back.
             Err(_) if current.as_ref() == Some(&settings) => {}
             Err(failure) => {
                 let message = format!("Kubernetes needs all machines of cluster `{name}` for this");
@@ -96,7 +96,7 @@ pub fn check_machine(context: &Context, machine: &Machine, hint: &str) -> Result
     if let Ok((_, next)) = machine.driver.resources() {
         setup::check_resources(name.as_str(), next, hint)?;
     }
-    // A machine with a boot disk may have updated itself.
+    // A machine with a boot disk may have updated itself, so its recorded image may be out of date.
     if machine.record.driver["Boot"].is_string() {
         return Ok(());
     }
@@ -128,7 +128,8 @@ pub fn install(
         )));
     }
     let quorum = quorum::require_majority(context, &stored)?.quorum;
-    // `docker node demote` may have made some of them workers, which take their settings from the others.
+    // `docker node demote` may have made some of these managers workers. Workers take their settings from the remaining
+    // managers.
     let voting = || quorum.voters.iter().filter_map(|voter| voter.machine.as_ref());
     let votes = |manager: &Manager| voting().any(|name| name.as_str() == manager.name);
     plan.managers.sort_by_key(|manager| !votes(manager));

@@ -71,7 +71,7 @@ fn find_one(context: &Context, name: &MachineName, hints: &OnceLock<BTreeSet<Hin
     });
     let mut candidates: Vec<_> =
         hints.iter().filter(|hint| hint.machine == id).map(|hint| hint.address).collect();
-    // A machine on several networks stays where it is.
+    // Try the old address first, so that a machine on several networks keeps it.
     candidates.sort_by_key(|address| *address != old);
     match candidates
         .into_iter()
@@ -86,7 +86,8 @@ fn find_one(context: &Context, name: &MachineName, hints: &OnceLock<BTreeSet<Hin
         None if holder.is_some() || is_another_at(context, machine, old, hints) => {
             address::set_displaced(machine, true)
         }
-        // Its fleetd may be down. Silence alone does not show that the other member has left.
+        // The machine may be back at its old address with its fleetd down. Verify its identity, because silence alone
+        // does not show that the member that displaced it has left.
         None if address::is_displaced(machine) && identity::is_at(context, machine, old) => {
             address::set_displaced(machine, false)
         }
@@ -115,7 +116,8 @@ fn present_holder(context: &Context, machine: &Machine) -> Option<Holder> {
 pub(super) fn store_address(context: &Context, name: &MachineName, new: Ipv4Addr) -> Result<(), Failure> {
     let machine = Machine::load(context, name)?;
     let old = address::stored(&machine);
-    // First, because the machine's own record decides whether this is repeated.
+    // Update the cluster's record first. Once the machine's own record has the new address, an interrupted update is
+    // not repeated.
     change_member(context, &machine, |recorded| if Some(recorded) == old { new } else { recorded })?;
     address::store(context, &machine, new)?;
     if old != Some(new) {

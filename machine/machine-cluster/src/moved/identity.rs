@@ -45,7 +45,8 @@ pub(super) fn holder(context: &Context, machine: &Machine, address: SocketAddr) 
     let connector = TlsConnector::from(Tls::from_files(&ca, None, None).ok()?.for_protocol(b"http/1.1"));
     tasks::runtime().ok()?.block_on(async {
         let stream = timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await.ok()?.ok()?;
-        // Every member's certificate has this name, while a worker gets one for a new address only with a quorum.
+        // Verify against 127.0.0.1, which every member's certificate contains. The real address may be missing, because
+        // a worker needs a quorum to get a certificate for a new address.
         let handshake = connector.connect(Ipv4Addr::LOCALHOST.into(), stream);
         let stream = timeout(HANDSHAKE_TIMEOUT, handshake).await.ok()?.ok()?;
         let certificate = stream.get_ref().1.peer_certificates()?.first()?;

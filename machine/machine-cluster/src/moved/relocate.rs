@@ -51,7 +51,8 @@ fn confirm(context: &Context, name: &MachineName, new: Ipv4Addr) -> Result<(), F
             ))
             .hint(format!("see it with `rmachine ip {name}`")));
         }
-        // This asks the provider, whose private addresses the workstation may not reach.
+        // Querying the state fetches the addresses from the provider. The workstation may be unable to reach a private
+        // address to verify it directly.
         machine.state(STATE_TIMEOUT)?;
         if [machine.driver.address(), machine.driver.private_address()].contains(&Some(new.to_string())) {
             return Ok(());

@@ -74,10 +74,12 @@ impl List {
             let is_new_here = !before.contains_key(id);
             match self.machines.get_mut(id) {
                 None if is_new_here => drop(self.machines.insert(*id, entry.clone())),
-                // Until its creator lists a machine, the others take it for one that joined by itself.
+                // Until the workstation that created a machine lists it, other workstations assume that the machine
+                // joined by itself. The creator's entry replaces theirs.
                 Some(listed) if listed.origin.is_none() && entry.origin.is_some() => *listed = entry.clone(),
                 Some(listed) if !is_new_here && listed.origin.is_some() == entry.origin.is_some() => {
-                    // Its name may have been taken on this workstation.
+                    // Keep the listed name. The local name may differ, if the listed name was already taken on this
+                    // workstation.
                     *listed = Entry { name: listed.name.clone(), ..entry.clone() };
                 }
                 None | Some(_) => {}

@@ -73,7 +73,8 @@ pub(crate) fn adopt(context: &Context, name: &MachineName, host: &str) -> Result
     let store = Connection::to(&endpoints, &kv::tls(&context.store.cluster(name))?, connection::TIMEOUT)?;
     let _lock = cluster::lock(context, name)?;
     let Some(list) = read(&store)?.0 else { return Ok(()) };
-    // What an earlier login has left may be of another cluster, so none of it is published.
+    // Records from an earlier login may belong to another cluster. Cache them as already synced, so that they are not
+    // published.
     let local = records::describe_all(context, &cluster::load(context, name)?, &Entries::new());
     save_cache(context, name, &Cache { list, local })?;
     exchange(context, name, &store).map(drop)
@@ -113,7 +114,7 @@ pub fn record_again(context: &Context, name: &MachineName, machine: &MachineName
     let _lock = cluster::lock(context, name)?;
     let id = context.store.load(machine)?.id;
     if let Some(mut cache) = load_cache(context, name) {
-        // Otherwise the missing record would be published as a removal.
+        // Remove the machine from the cache too, or its missing record would be published as a removal.
         cache.local.remove(&id);
         save_cache(context, name, &cache)?;
     }
@@ -145,7 +146,8 @@ fn exchange(context: &Context, name: &MachineName, store: &Connection) -> Result
     let gone: Vec<_> = before.keys().filter(|id| !list.machines.contains_key(id)).copied().collect();
     let changed = records::follow(context, &mut record, &list.machines, &gone)?;
     let mut after = records::describe_all(context, &record, &local);
-    // What another command has changed since `local` was read is still to be published.
+    // Another command may have changed a record since `local` was read. Cache the earlier entry, so that the next sync
+    // still publishes that change.
     let untouched = record.members.iter().filter(|(name, _)| !changed.contains(name));
     after.extend(
         untouched.filter_map(|(_, member)| Some((member.machine?, local.get(&member.machine?)?.clone()))),
@@ -173,7 +175,7 @@ fn save_cache(context: &Context, name: &MachineName, cache: &Cache) -> Result<()
 /// Returns the machines that were removed from the fleet before this workstation published them in the list.
 fn removed_meanwhile(store: &Connection, known: &Entries, local: &Entries) -> Result<Entries, Failure> {
     let mut removed = Entries::new();
-    // A machine that boots from the network is invited again under its id.
+    // Skip machines that boot from the network, because they are invited again under the same id.
     for (id, entry) in
         local.iter().filter(|(id, entry)| !known.contains_key(id) && entry.member.mac.is_none())
     {

@@ -35,7 +35,7 @@ pub(super) fn edit(shell: &Shell, change: impl Fn(&[String]) -> Vec<String>) -> 
             continue;
         }
         if path.ends_with("/authorized_keys.d/coreos-metadata") {
-            // Each boot would fetch the old key from the provider again.
+            // Without the mask, each boot would fetch the old key from the provider again.
             shell.root("systemctl mask coreos-metadata-sshkeys@core.service")?;
         }
         let script = format!(

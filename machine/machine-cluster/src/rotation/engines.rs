@@ -56,7 +56,7 @@ pub(super) fn replace_keys(rotation: &Rotation<'_>, machine: &mut Machine) -> Re
     match Membership::of(&machine.record) {
         None => keys::renew(rotation.context, machine, false)?,
         Some(member) => {
-            // These are the relay's.
+            // For a joined machine, these are the keys of the relay on this workstation.
             own_keys(rotation.context, machine)?;
             if member.origin.is_none() && machine.record.driver_name != PXE {
                 return Ok(());

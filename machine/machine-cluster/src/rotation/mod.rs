@@ -133,7 +133,7 @@ impl Rotation<'_> {
         self.on_each("ssh-again", |machine| ssh::finish(self, machine, &old_keys))?;
         self.journal.once("kubernetes", || kubernetes::replace(self))?;
         self.journal.remove()?;
-        // Last, since this command may itself run in such a session.
+        // End the open ssh sessions last, because this command may itself be running in one.
         for machine in self.machines()? {
             let context = format!("open ssh connections to `{}` stay until it restarts", machine.record.name);
             failure::warn(ssh::end_sessions(self, &machine).map_err(|failure| failure.within(&context)));

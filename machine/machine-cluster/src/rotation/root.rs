@@ -30,7 +30,7 @@ pub(super) fn replace(rotation: &Rotation<'_>) -> Result<(), Failure> {
         Ok(old.cert)
     })?;
     let [cert, key]: [String; 2] = journal.value("new-root", || {
-        // Revocation lists are matched to their root by its subject.
+        // The new root needs a unique subject, because revocation lists are matched to their root by subject.
         let new = Authority::create(&swarm_node::new_id(), now).map_err(failed)?;
         Ok([new.pair().cert.clone(), new.pair().key.clone()])
     })?;
@@ -44,7 +44,7 @@ pub(super) fn replace(rotation: &Rotation<'_>) -> Result<(), Failure> {
     let connect = || Connection::to(&endpoints, &tls, TIMEOUT);
 
     rotation.printer.step("replacing its CA");
-    // A store that accepts the new certificate shows that the rotation has begun.
+    // If the store already accepts the new certificate, the rotation has begun and `begin` is skipped.
     eventually(context, TIMEOUT * 3, || connect().map(drop).or_else(|_| begin(rotation, &new)))?;
     eventually(context, rotation.limit, || check_followed(rotation, &connect()?, &cert))?;
     eventually(context, TIMEOUT * 3, || {

@@ -78,7 +78,8 @@ pub(super) fn replace_login_key(
 ) -> Result<(), Failure> {
     let name = &machine.record.name;
     let shell = shell(machine)?;
-    // A user's key is replaced with the user's certificate, and no storage path holds one of ssh-agent.
+    // Two kinds of key are not replaced here. A user's personal key is replaced together with the user's certificate,
+    // and a key in ssh-agent is not held by any storage path.
     let personal = public_login_key(&rotation.context.store.cluster(rotation.cluster));
     if let Some(old) = public_login_key(&machine.place.dir).filter(|key| Some(key) != personal.as_ref()) {
         let pair =

@@ -70,7 +70,7 @@ pub fn log_in(context: &Context, name: &MachineName, token: &Token, force: bool)
     }
     drop(lock);
     roster::adopt(context, name, engine::host_and_port(&manager.at).unwrap_or_default().0)?;
-    // A token from a manager's console may be older than the list.
+    // A token from a manager's console may have been issued before the cluster had a list of machines.
     if cluster::machines(context, name)?.is_empty() {
         record_machines(context, name, &manager, &own)?;
     }
@@ -108,7 +108,7 @@ pub fn enrol_again(context: &Context, name: &MachineName, authority: &Authority)
     let machines = cluster::machines(context, name)?;
     let addresses: Vec<String> = machines.iter().filter_map(|it| cluster::endpoint(it, FLEET_PORT)).collect();
     let manager = Manager::find(&addresses, &access_core::digest(&der(&authority.pair().cert)?))?;
-    // Its key stays in memory.
+    // The key of this admin certificate is never written to disk.
     let admin =
         authority.issue("rmachine client", Holder::Admin, OffsetDateTime::now_utc()).map_err(failed)?;
     let listed: Vec<super::Listed> = manager.call(Some(&admin), Request::get("/access/users"))?;

@@ -64,14 +64,15 @@ pub fn add(context: &Context, cluster: &MachineName, user: &NewUser) -> Result<S
     }
     let kv = managers(context, cluster)?;
     require_majority(context, &record)?;
-    // Managers up to 0.4.0 can be made to show the join tokens to a reader.
+    // Every manager must support users, because releases up to 0.4.0 can be made to show the join tokens to a read-only
+    // user.
     for (manager, answer) in kv.get_from_each(HAS_KUBERNETES, |_| true) {
         answer.map_err(|reason| {
             Failure::new(format!("manager `{manager}` does not serve users: {reason}"))
                 .hint(format!("if it runs an earlier release: `rmachine upgrade {manager}`"))
         })?;
     }
-    // The login takes its machines from this list.
+    // Publish the list of machines now, because the user's login reads it.
     roster::sync_with(context, cluster, &Connection::open(context, cluster, connection::TIMEOUT)?)?;
     let token: String = call(&kv, post("/access/users", user))?;
     let mut token: Token = token.parse().map_err(Failure::new)?;
@@ -85,7 +86,7 @@ pub fn remove(context: &Context, cluster: &MachineName, name: &str) -> Result<()
     access_core::wire::check_name(name).map_err(Failure::new)?;
     let record = cluster::load(context, cluster)?;
     let kv = managers(context, cluster)?;
-    // Counting the members first would delay the removal while one is down.
+    // Check the majority only after a failure. Checking first would delay the removal while a member is down.
     let confirmed: BTreeSet<String> =
         call(&kv, Request::new(Method::DELETE, &format!("/access/users/{name}")))
             .map_err(|failure| require_majority(context, &record).err().unwrap_or(failure))?;
@@ -174,7 +175,7 @@ pub(crate) fn kubernetes_url(context: &Context, cluster: &MachineName) -> Result
     let kv = Kv::of(context, cluster)?;
     let answers = kv.get_from_each(HAS_KUBERNETES, |_| true);
     if answers.iter().all(|(_, answer)| answer.is_err()) {
-        // This call reports the reason.
+        // Every request failed. Repeat the request through `fleet`, whose error gives the reason.
         kv.fleet(HAS_KUBERNETES)?;
     }
     let serving =

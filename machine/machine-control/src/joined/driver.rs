@@ -129,7 +129,8 @@ impl Driver for Joined {
     }
 
     fn remove(&mut self, _session: &Session<'_>) -> Result<(), DriverError> {
-        // Leaving the cluster has revoked its certificate, and the relay notices that its directory is gone.
+        // There is nothing to do. Leaving the cluster has revoked the machine's certificate, and the relay notices when
+        // the machine's directory is gone.
         Ok(())
     }
 
@@ -190,7 +191,7 @@ impl Joined {
     /// Probes the machine's state. A machine whose fleetd is down or has another CA counts as running, so that it can
     /// be repaired over ssh.
     async fn probe(&self) -> Result<State, DriverError> {
-        // A provider's firewall may admit this workstation to ssh alone.
+        // A provider's firewall may let this workstation reach only the ssh port.
         let has_firewall = self.link.member.origin.as_ref().is_some_and(|origin| origin.server.is_some());
         let ssh = async {
             tokio::time::sleep(FIREWALL_DELAY).await;

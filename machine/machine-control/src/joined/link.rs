@@ -74,7 +74,8 @@ impl Link {
     /// Opens a connection to the member's own fleetd, as an administrator. The caller sets a deadline.
     pub(super) async fn fleetd(&self) -> Result<Stream, LinkError> {
         let stream = match self.dial(FLEET_PORT).await {
-            // A firewall may drop that port, so its silence does not mean that the machine is off.
+            // If the swarm port fails too, report the first error. A firewall may drop packets to the swarm port, so
+            // silence there does not mean that the machine is off.
             Err(closed @ LinkError::Closed(_)) if self.member.origin.is_none() => {
                 self.dial(SWARM_PORT).await.or(Err(closed))?
             }
@@ -84,7 +85,8 @@ impl Link {
         let [ca, cert, key] = ["ca.pem", "cert.pem", "key.pem"].map(|file| keys.join(file));
         let tls = Tls::from_files(&ca, Some(&cert), Some(&key)).map_err(io::Error::other)?;
         let connector = TlsConnector::from(tls.for_protocol(b"http/1.1"));
-        // Every member's certificate has this name, while that of a worker may still lack its new address.
+        // Verify against 127.0.0.1, which every member's certificate contains. A worker's certificate may still lack
+        // the worker's new address.
         let stream = connector.connect(Ipv4Addr::LOCALHOST.into(), stream).await?;
         let holder = stream.get_ref().1.peer_certificates().and_then(|chain| common_name(chain.first()?));
         if holder.as_ref() != Some(&self.member.id) {

@@ -62,7 +62,8 @@ pub(crate) fn prepare(
     let login_key = machine_store::read(&machine.place.dir.join("id_ed25519.pub"))?;
     let login_key = String::from_utf8_lossy(&login_key);
     let unusable = |error| Failure::because(format!("an ssh key of `{name}` is unusable"), &error);
-    // Without a pinned key, the attempt expects one that no server has. It still makes a new server create its key.
+    // If no host key is pinned, expect our own login key, which no server has. The attempt then fails, but it still
+    // makes a new server create its host key.
     let pinned = HostKey::from_known_hosts(&std::fs::read_to_string(known_hosts).unwrap_or_default());
     let expected = pinned.or_else(|_| HostKey::from_public(&login_key)).map_err(unusable)?;
     let attempt = Target { host_key: Some(expected), ..target.clone() };

@@ -61,7 +61,8 @@ pub fn view(machine: Machine) -> Result<Machine, Failure> {
         ))
         .hint(format!("if that is its provider's API, set {} to it", variables[0])));
     }
-    // The driver logs in to learn this workstation's address. Other roles than `admin` have no key, and need none here.
+    // The driver logs in to learn this workstation's address. Errors are ignored, because users without the `admin`
+    // role have no ssh key and need none here.
     let _ = super::login::use_personal_key(&machine);
     let kind = drivers::find(&origin.driver)?;
     let driver = kind.load(&machine.place, data.clone())?;
@@ -80,12 +81,12 @@ fn other_destination<'a>(data: &'a Value, allowed: &[String]) -> Option<&'a Valu
         let text = value.as_str().unwrap_or_default();
         match key.as_str() {
             "Endpoint" => !DEFAULT_ENDPOINTS.contains(&text) && !allowed.iter().any(|it| it == text),
-            // It becomes a part of a host name.
+            // The region becomes part of the endpoint's host name.
             "Region" => !text.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-'),
             _ => false,
         }
     };
-    // serde would read the settings from an array too.
+    // Reject anything but an object, because serde would also read the settings from an array.
     let Some(own) = data.as_object() else { return Some(data) };
     own.iter().chain(data[SETTINGS].as_object().into_iter().flatten()).find(is_other).map(|(_, value)| value)
 }

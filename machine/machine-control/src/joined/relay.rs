@@ -109,7 +109,7 @@ fn spawn(store: &Path) -> io::Result<()> {
 
 /// Runs the relay of a storage path.
 pub fn run(store: &Store) -> Result<ExitCode, Failure> {
-    // Away from the terminal: its Ctrl-C is not meant for us.
+    // Detach from the terminal, so that Ctrl-C there does not end this process.
     let _ = nix::unistd::setsid();
     connection_limit::raise_descriptor_limit();
     let runtime = tasks::runtime()?;

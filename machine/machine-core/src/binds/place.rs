@@ -121,12 +121,12 @@ impl Workstation<'_> {
     /// The message for the client: why the bind is refused, and what to do.
     pub fn place(&self, bind: &Bind) -> Result<Place, String> {
         let written = normalize(Path::new(&bind.source));
-        // The user's choice of another place, or of `:ro`, stands.
+        // Respect a share that the user chose to mount at a different path, or with `:ro`.
         let is_chosen = |share: &Directory| {
             written.starts_with(&share.target)
                 && (share.read_only || share.source != Path::new(&share.target))
         };
-        // A service that collects logs means those of each node.
+        // A service that binds /var/log wants the logs of each node, not those of the workstation.
         let is_of_nodes = bind.if_missing == IfMissing::Keep && written.starts_with("/var/log");
         if is_of_nodes || is_of_the_machine(&written) || self.permanent.iter().any(is_chosen) {
             return Ok(Place::Machine(bind.source.clone().into()));

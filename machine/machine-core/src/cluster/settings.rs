@@ -103,7 +103,7 @@ fn config_with(part: &Part<'_>, timeouts: &str) -> Value {
         Proof::Made { cert, key } => files.extend([
             file("/var/lib/fleet/tls/cert.pem", 0o644, cert),
             file("/var/lib/fleet/tls/key.pem", 0o600, key),
-            // Both in one file: what fleetd renews when their time comes.
+            // The certificate and key in one file, which fleetd renews when they are due.
             file("/var/lib/fleet/tls/identity.pem", 0o600, &format!("{cert}{key}")),
         ]),
         Proof::Invited { token } => {

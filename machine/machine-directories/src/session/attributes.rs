@@ -76,7 +76,7 @@ impl Session {
         let before = object.stat;
         self.own.nodes.push(id);
         self.own.nodes.extend(self.tree.nodes.ancestry(id).next().map(|(parent, _)| *parent));
-        // One that is not open for writing cannot be truncated.
+        // A descriptor that is not open for writing cannot be truncated, so reopen the file in that case.
         if has(set::SIZE) && ftruncate(&object.fd, size).is_err() {
             ftruncate(object.open(OFlags::WRONLY)?, size)?;
         }

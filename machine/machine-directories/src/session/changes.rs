@@ -97,7 +97,7 @@ impl Queue {
     }
 
     pub(super) fn wake(&self) {
-        // If it is full, the thread wakes anyway.
+        // If the waker's buffer is full, the thread wakes anyway.
         let _ = (&self.waker).write(&[0]);
     }
 
@@ -203,7 +203,7 @@ impl Session {
         } else if flags.contains(ReadFlags::MOVED_TO) {
             self.moved_to(name, cookie, is_dir);
         } else if flags.contains(ReadFlags::DELETE) {
-            // The kernel keeps a link's target for good, and the next link may get the same identity.
+            // The kernel caches a symlink's target permanently, and the next symlink may get the same identity.
             let is_link = |node: &Node| node.shown.kind() == FileType::Symlink && node.shown.links == 1;
             if let Some(id) = known.filter(|id| self.tree.nodes.get(*id).is_some_and(is_link)) {
                 self.tree.nodes.retire(id);
@@ -221,7 +221,7 @@ impl Session {
             first.what = What::Rename(name);
             return;
         }
-        // It comes from where the machine does not look, so it is new there.
+        // The machine did not see the source of this move, so the entry is new to the machine.
         if self.tree.nodes.find(&name).is_some() {
             self.queue.push(What::Remove, name.clone(), is_dir);
         }

@@ -76,11 +76,12 @@ impl Session {
         if self.is_serial() && !is_as_shown(&object) {
             self.notices.invalidate_attributes(id);
         } else if self.is_serial() && is_first && flags.is_empty() {
-            // Only now: later a pending read may hold a page, and the machine would wait for it before passing that read on.
+            // Push the content only at the first open. Later, a pending read may have locked a page, and the machine
+            // would wait for that page before passing the read on.
             small_content(&file, before.size).inspect(|content| self.notices.store(id, content));
         }
         let caching = match keep {
-            // The kernel's pages and size are those of the file that this one replaces.
+            // Bypass the kernel's cache, which still has the pages and the size of the replaced file.
             _ if before.identity != shown.identity && !object.is_named() && !self.is_serial() => {
                 opened::DIRECT_IO
             }
@@ -103,7 +104,8 @@ impl Session {
         let flags = open_flags(given) | OFlags::CREATE | OFlags::EXCL | OFlags::CLOEXEC;
         let real = Mode::from_raw_mode(real_mode(FileType::RegularFile, mode));
         let file = match overriding(&[&dir], || openat(&dir.fd, &name.1, flags, real)) {
-            // It was created on the workstation meanwhile. The kernel looks it up and checks the caller's rights.
+            // The file was created on the workstation meanwhile. ESTALE makes the kernel look it up and check the
+            // caller's rights.
             Err(Errno::EXIST) if given & OFlags::EXCL.bits() == 0 => return Err(Errno::STALE),
             file => file?,
         };
@@ -223,7 +225,7 @@ impl Session {
                         IoSlice::advance_slices(&mut left, written);
                     }
                     Err(Errno::INTR) => {}
-                    // What is written is written; the next call meets the error again.
+                    // Report a partial write. The next call will get the same error.
                     Err(_) if count > 0 => break,
                     Err(error) => return Err(error),
                 }
@@ -253,7 +255,7 @@ impl Session {
         let to = body.u64()?;
         let mut to_offset = body.u64()?;
         let length = body.u64()?;
-        // The reply has 32 bits for it, and no other request is served meanwhile.
+        // Limit the length: the reply has only 32 bits for it, and no other request is served during the copy.
         let length = usize::try_from(length).unwrap_or(usize::MAX).min(64 << 20);
         let copy = |to: &Object| {
             copy_file_range(&from, Some(&mut from_offset), &to.fd, Some(&mut to_offset), length)

@@ -63,13 +63,15 @@ impl Loans {
                 self.by_node.remove(&id);
                 return;
             }
-            // A first loan can begin at any moment of a replay.
+            // The file may get its first temporary owner at any moment of a replay, so give everyone the owner's
+            // rights.
             (Caller::Replayer, ..) => stat.mode |= owners_rights * 0o11,
             (Caller::Stranger(uid), _, true) => {
                 let loan = self.by_node.entry(id).or_insert(Loan { uid, needed: None, is_due: false });
                 loan.uid = uid;
                 stat.uid = uid;
-                // No request shows that it searches a private directory.
+                // No request reveals that the caller is searching a private directory, so assume that it needs the
+                // owner's rights.
                 if owners_rights & !stat.mode & 0o5 != 0 {
                     self.renew(id);
                 }

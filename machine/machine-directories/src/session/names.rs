@@ -49,7 +49,7 @@ impl Session {
             }
             Err(error) => return Err(error),
         }
-        // A file that has lost a name has another link count under the rest.
+        // If a file has lost this name, its remaining names must show the new link count.
         if let Some(id) = before.filter(|id| self.tree.nodes.find(&name) != Some(*id)) {
             self.refresh(id);
         }
@@ -59,7 +59,7 @@ impl Session {
     /// Returns the number of seconds for which the kernel may cache this name as missing.
     fn absence(&mut self, (parent, name): &Name) -> u64 {
         let is_replayed = self.replayer.is_some();
-        // The replay of a removal has to find the name.
+        // A queued removal can be replayed only if the kernel has not cached the name as missing.
         if is_replayed && self.queue.is_busy() {
             return 0;
         }
@@ -145,7 +145,7 @@ impl Session {
         let group = parent.filter(|parent| parent.mode & SET_GID != 0).map(|parent| parent.gid);
         let mode = if group.is_some() && object.stat.is_dir() { mode | SET_GID } else { mode };
         let record = Record::new(request.uid, group.unwrap_or(request.gid), object.stat.kind(), mode);
-        // The file exists now, and is usable as the user's too.
+        // A failure is harmless: the file exists now, and is still usable with the workstation's user as its owner.
         let _ = self.tree.owners.write(object, record);
         object.refresh()
     }
@@ -252,7 +252,7 @@ impl Session {
             Err(Errno::NOENT) => None,
             other => Some(other?),
         };
-        // A directory that moves has its `..` rewritten.
+        // A moved directory needs write permission too, because its `..` entry is rewritten.
         let dirs: Vec<_> =
             [&old_dir, &new_dir, &moved].into_iter().chain(&other).filter(|it| it.stat.is_dir()).collect();
         self.own.nodes.extend([&from, &to].into_iter().filter_map(|name| self.tree.nodes.find(name)));
@@ -333,7 +333,7 @@ impl Session {
         let mut entries = RawDir::new(&file, &mut buffer);
         while let Some(entry) = entries.next() {
             let entry = match entry {
-                // The entries so far were counted as looked up.
+                // Return the entries so far, because their lookup counts have already been incremented.
                 Err(_) if reply.buffer.len() > REPLY_HEADER => break,
                 entry => entry?,
             };
@@ -343,7 +343,7 @@ impl Session {
             }
             let end = reply.buffer.len() + extra;
             if extra > 0 && name != "." && name != ".." {
-                // Without a node the kernel takes the name alone.
+                // If the lookup fails, the entry has no node, and the kernel uses only its name.
                 let _ = dir
                     .child(name)
                     .and_then(|child| self.entry(&(request.node, name.to_owned()), child, reply));

@@ -60,7 +60,8 @@ impl Session {
     /// Answers the request with which the machine touches a changed file. The real file is not modified.
     pub(super) fn noticed(&mut self, id: u64, reply: &mut Reply) -> Outcome {
         let (mut stat, mut validity) = self.current(id, self.tree.resolve(id).ok().as_ref())?;
-        // Only a new size makes the kernel drop mapped pages here. It is not cached, so the next call corrects it.
+        // Report a wrong size, because only a size change makes the kernel drop mapped pages here. The wrong size is
+        // not cached, so the next call corrects it.
         if self.tree.nodes.get(id).is_some_and(|node| !node.handles.is_empty() && node.cached.is_none()) {
             stat.size += 1;
             validity.attributes = 0;

@@ -48,7 +48,7 @@ impl Session {
             match request.opcode {
                 opcode::OPEN => reply.opened(0, opened::DIRECT_IO),
                 opcode::READ => return Some(self.hand_out(request, reply)),
-                // Its thread id may be given to a container's next.
+                // Forget the replaying thread, because its id may be reused for a container's thread.
                 opcode::RELEASE => {
                     self.conclude();
                     self.replayer = None;
@@ -75,7 +75,8 @@ impl Session {
                 reply.opened(0, 0);
                 Ok(Done::Answered)
             }
-            // Its calls also make the kernel write back what containers have changed in their mappings.
+            // Handle these as ordinary requests. The replaying thread's calls also make the kernel write back pages
+            // that containers have changed through memory mappings.
             (opcode::WRITE | opcode::READ | opcode::RELEASE | opcode::FORGET | opcode::BATCH_FORGET, _)
             | (opcode::LOOKUP | opcode::GETATTR, _) => return None,
             (opcode::MKNOD | opcode::MKDIR | opcode::UNLINK | opcode::RMDIR | opcode::RENAME, None) => {
@@ -127,7 +128,7 @@ impl Session {
         let known = if pending.what == What::Create { None } else { self.tree.nodes.at(&pending.name) };
         pending.is_dir = known.map_or(pending.is_dir, |(_, node)| node.shown.is_dir());
         let is_file = known.map_or(!pending.is_dir, |(_, node)| node.shown.is_file());
-        // A directory that has moved within the share must stay alive for those who are in it.
+        // A directory that has moved within the share must stay valid for the processes that are in it.
         if let (What::MoveAway(_), true, Some((id, _))) = (&pending.what, pending.is_dir, known)
             && let Some(path) = self.real_path(id)
         {
@@ -183,7 +184,7 @@ impl Session {
             What::Close if has_happened => next.push((What::Refresh, name.clone())),
             _ if has_happened => {}
             What::Create => next.extend(check(name).chain([(What::Attributes, name.clone())])),
-            // The new name first: the kernel moves a directory that it finds there.
+            // Check the new name first, because the kernel moves a cached directory when it finds it under a new name.
             What::Rename(to) => next.extend(check(to).chain(check(name)).chain([(What::Write, to.clone())])),
             _ => next.extend(check(name)),
         }
@@ -273,7 +274,7 @@ impl Session {
         }
         self.displace(to);
         self.tree.nodes.rename(from, to);
-        // Later changes may have moved it on, or the kernel had a later file under the old name.
+        // The file may have moved again since, or the kernel may have cached a newer file under the old name.
         if !self.tree.is_current(to) {
             self.queue.waiting.push_back(Pending { what: What::Check, name: to.clone(), ..pending.clone() });
         }

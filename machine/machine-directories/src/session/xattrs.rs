@@ -33,8 +33,8 @@ impl Session {
         });
         match read {
             Ok(_) => reply_within(room, &value, reply),
-            // A permission check would fail with any other error: also for a file that exists only on the machine,
-            // and on a filesystem without ACLs.
+            // Report "no ACL", because any other error would fail the kernel's permission check. This also covers files
+            // that exist only on the machine, and filesystems without ACLs.
             Err(_) if is_acl(name) => Err(Errno::NODATA),
             Err(error) => Err(error),
         }
@@ -63,7 +63,7 @@ impl Session {
             if name != ACCESS_ACL {
                 return Ok(());
             }
-            // That was a `chmod` too, after which the file's record may be unreadable.
+            // Setting the access ACL also changes the mode, which may make the file's owner record unreadable.
             object.refresh()?;
             let mode = special_bits | object.stat.mode & 0o777;
             object.chmod(real_mode(object.stat.kind(), mode))?;

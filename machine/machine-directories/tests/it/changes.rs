@@ -139,7 +139,7 @@ fn a_burst_ends_in_a_correct_cache() {
     assert_eq!(sh(&dir.there, probe), sh(&dir.here, probe));
     let open = File::open(dir.there("f")).expect("open");
     open.read_exact_at(&mut [0], 0).expect("read");
-    // More than the queue holds, so the last changes are found by comparison.
+    // These changes overflow the queue, so the last ones are found by comparison.
     dir.change(
         "cd many; seq 6000 | xargs touch; cd ..; echo 2 > f; rm gone; touch new; chmod 600 d/f; mv d/e moved",
     );

@@ -78,7 +78,7 @@ fn what_changes_on_the_workstation_is_seen_soon() {
         fs::write(dir.here("page"), "old").expect("written");
         let mut open = File::open(dir.there("page")).expect("open");
         assert_eq!(fs::read_to_string(dir.there("page")).expect("read"), "old");
-        // As editors do it.
+        // Replace the file by a rename, as editors do.
         fs::write(dir.here("page~"), "new text").expect("written");
         fs::rename(dir.here("page~"), dir.here("page")).expect("renamed");
         assert_eq!(fs::read_to_string(dir.there("page")).expect("read"), "new text");
@@ -156,7 +156,8 @@ fn over_a_serial_port_the_machine_is_notified_of_changes_that_are_not_its_own() 
     assert_eq!(next(), "src/b.js");
     fs::remove_file(dir.here("src/a.js")).expect("removed");
     assert_eq!(next(), "src", "only the directory is notified");
-    // How a machine reports its programs changes nothing here, not even through a read-only mount.
+    // The machine notifies its programs of a change by setting a special time. That works even on a read-only mount,
+    // and leaves the real file unchanged.
     let before = fs::metadata(dir.here("src/b.js")).expect("there").modified().expect("a time");
     let (seconds, nanoseconds) = NOTICE_TIME;
     let time = UNIX_EPOCH + Duration::new(seconds.unsigned_abs(), nanoseconds);

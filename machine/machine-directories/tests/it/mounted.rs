@@ -246,7 +246,7 @@ fn carry(fuse: File, mut port: UnixStream, round_trips: Arc<AtomicUsize>) -> Rec
             let length = u32::from_le_bytes(bytes[..4].try_into().expect("four bytes")) as usize;
             replies.read_exact(&mut bytes[16..length]).expect("the rest");
             if bytes[4..8] == NOTICE_CHANGED.to_le_bytes() {
-                // The test may not care.
+                // The test may have dropped the receiver.
                 let _ = change.send(String::from_utf8_lossy(&bytes[16..length]).into_owned());
                 continue;
             }

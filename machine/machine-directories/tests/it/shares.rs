@@ -80,7 +80,7 @@ fn a_file_that_is_mounted_out_of_a_share_follows_an_editors_saves() {
     assert_eq!(fs::read_to_string(&bound).expect("read"), "1\n");
     for script in ["rm f; echo longer > f", "echo longer still > g; mv g f", "echo 2 > f"] {
         dir.change(script);
-        // Without a stat, which would refresh the size.
+        // Read without a `stat`, which would refresh the size.
         let mut bytes = [0; 100];
         let length = File::open(&bound).and_then(|mut file| file.read(&mut bytes)).expect("read");
         assert_eq!(bytes[..length], fs::read(dir.here("f")).expect("read"), "{script}");

@@ -24,7 +24,7 @@ fn a_source_tree_takes_few_round_trips() {
             .expect("written");
         }
         sh(&dir.here, "find tree -type f > list; tar cf ../tree.tar tree");
-        // What is cached for a second only must not count as saved.
+        // The long pause lets one-second cache entries expire, so that they do not count as saved round trips.
         for (script, pause, over_virtiofs, over_serial) in [
             ("find tree -type f -printf '%s\\n' | cksum", 100, 10, 10),
             ("xargs stat -c %s < list | cksum", 1100, 3, 3),
@@ -54,7 +54,7 @@ fn a_source_tree_takes_few_round_trips() {
 #[test]
 fn over_a_serial_port_cached_names_and_attributes_follow_the_workstation() {
     let Some(dir) = Mounted::new(Transport::Serial, false) else { return };
-    // Neither lists a directory nor opens a file: both would refresh the cache.
+    // The probe neither lists a directory nor opens a file, because either would refresh the cache.
     let probe = "set +e; for f in f d/f d/e/f f/f; do stat -c '%n %F %s %a' $f; test -r $f && echo readable; done; true";
     for change in [
         "mkdir -p d/e; echo 1 | tee f d/f d/e/f",

@@ -163,7 +163,7 @@ pub fn select_at(
 /// If one of rmachine's contexts is selected, switches back to the context that was selected before it. Returns that
 /// earlier context's name, which may be empty.
 pub fn unselect(files: &[PathBuf]) -> Result<Option<String>> {
-    // A file that cannot be read has none of ours.
+    // An unreadable file is treated as having none of our contexts.
     let configs: Vec<Node> = files.iter().map(|file| read(file).unwrap_or(Node::Map(Vec::new()))).collect();
     let Some(index) = configs.iter().position(|it| !it.get(CURRENT).text().is_empty()) else {
         return Ok(None);
@@ -307,7 +307,8 @@ fn change(file: &Path, edit: &dyn Fn(&mut Node)) -> Result<()> {
     let before = fs::metadata(&real).ok();
     machine_store::write_atomic(&real, new.render().as_bytes(), 0o600).map_err(could_not("change", file))?;
     if let Some(before) = before {
-        // Only root can give a file away, as under `sudo` with the user's HOME.
+        // Keep the file's owner, which matters under `sudo` with the user's HOME. Errors are ignored, because only root
+        // can change the owner.
         let _ = std::os::unix::fs::chown(&real, Some(before.uid()), Some(before.gid()));
     }
     Ok(())
@@ -345,7 +346,7 @@ impl Lock {
 
 impl Drop for Lock {
     fn drop(&mut self) {
-        // The next program says which file is in its way.
+        // If this fails, the next program that needs the lock reports the leftover file.
         let _ = fs::remove_file(&self.path);
     }
 }

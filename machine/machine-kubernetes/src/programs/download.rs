@@ -69,7 +69,7 @@ pub(super) fn cached(
         fetch(&url, version, &archive).await.map_err(|error| explain(error, version))
     })?;
     let unpacked = check_pinned(&archive, &url, version, arch).and_then(|()| unpack(&archive, &part));
-    // Neither is of use to another try.
+    // Neither the archive nor a partly unpacked directory is of use to a later attempt.
     let _ = fs::remove_file(&archive);
     unpacked.inspect_err(|_| drop(fs::remove_dir_all(&part)))?;
     fs::rename(&part, &directory).map_err(could_not("create", &directory))?;

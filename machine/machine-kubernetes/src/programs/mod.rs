@@ -243,7 +243,7 @@ fn reported_version(path: &Path) -> Option<Version> {
     while matches!(child.try_wait(), Ok(None)) && start.elapsed() < VERSION_TIMEOUT {
         std::thread::sleep(Duration::from_millis(5));
     }
-    // It has usually ended.
+    // The child has usually exited already.
     let _ = child.kill();
     let printed = String::from_utf8(child.wait_with_output().ok()?.stdout).ok()?;
     printed.trim().strip_prefix("Kubernetes ")?.split(['-', '+']).next()?.parse().ok()

@@ -115,7 +115,7 @@ impl Emulators {
             shell.write(&guest.path(), 0o755, &contents)?;
         }
         shell.write(&format!("{DIRECTORY}/register"), 0o644, script(&guests).as_bytes())?;
-        // Before the unit, whose failure would only point to the journal.
+        // Run the script directly before installing the unit, because a failed unit would only point to the journal.
         shell.root(&format!("sh {DIRECTORY}/register")).map_err(|error| {
             error.hint("its kernel needs binfmt_misc, and /opt must allow programs to run")
         })?;

@@ -73,7 +73,7 @@ pub(super) fn cached(host: Arch, store: &Store, cancel: &Cancel) -> Result<PathB
     let unpacked = unpack(&package, host, &part, cancel);
     cancel.check()?;
     unpacked.and_then(|()| fs::rename(&part, &directory)).map_err(|error| failed().source(error))?;
-    // It is only in the way now.
+    // The package is no longer needed, so a failure only wastes disk space.
     let _ = fs::remove_file(&package);
     Ok(directory)
 }

@@ -217,7 +217,7 @@ fn a_profile_that_names_its_config_gets_that_and_no_other() {
     assert_eq!((config.status, &*body(&config)), (200, r#"{"ignition":{"version":"3.3.0"}}"#));
     let foreign = server.http(&format!("/ignition?mac={MAC}"), IpAddr::from([10, 0, 0, 99]));
     assert_eq!(foreign.status, 403);
-    // Another profile leaves the config to us; it is selected by what the machine said of itself.
+    // The serial that the machine reports selects another profile, which leaves the config to us.
     let script = body(&get(&format!("/ipxe?mac={MAC}&serial=a%20b")));
     let (_, secret) = script.split_once("ignition?secret=").expect("a secret");
     let open = body(&get(&format!("/ignition?secret={}", secret.split_whitespace().next().expect("digits"))));

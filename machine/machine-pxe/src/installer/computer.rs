@@ -117,7 +117,7 @@ impl Computers {
     pub(super) fn hear(&mut self, question: &Question, failure: Option<String>) {
         let address = question.address();
         if address.is_some() {
-            // The router has given it to another computer since.
+            // If another computer is recorded at this address, the router has since reassigned the address.
             for former in self.heard.iter_mut().filter(|computer| computer.address == address) {
                 former.address = None;
             }

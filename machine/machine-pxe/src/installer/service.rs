@@ -77,7 +77,7 @@ impl Installer {
         }
         let path = self.options.release_dir.join(name);
         let read = self.files.read(&path);
-        // An unsigned release is for `hostos install` to judge.
+        // A missing signature is not a failure here: `hostos install` decides whether to accept an unsigned release.
         if let Err(error) = &read
             && name != SIGNATURE_FILE
         {

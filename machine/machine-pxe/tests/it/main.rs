@@ -155,7 +155,7 @@ mod inside {
         let (_, from) = near.recv_from(&mut answer).expect("an offer");
         assert_eq!(from.to_string(), format!("{SERVER}:67"));
         assert_eq!(answer[16..20], CLIENT.octets());
-        // Questions are answered in their order, so an answer to the first would be there.
+        // Requests are answered in order, so any answer to `far` would have arrived by now.
         far.set_nonblocking(true).expect("no waiting");
         assert!(far.recv_from(&mut answer).is_err(), "another network got an answer");
     }

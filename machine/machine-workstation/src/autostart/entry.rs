@@ -34,7 +34,7 @@ impl Entry {
             store: store.to_owned(),
             program: std::env::current_exe()
                 .map_err(|error| Failure::because("could not find this program", &error))?,
-            // As sd_booted(3) decides.
+            // This is the check that sd_booted(3) makes.
             has_systemd: Path::new("/run/systemd/system").is_dir(),
         })
     }
@@ -110,7 +110,7 @@ pub(super) fn unit_command(program: &str, store: &str) -> String {
             word.replace('\\', r"\\").replace('"', "\\\"").replace('%', "%%").replace('$', "$$")
         )
     };
-    // systemd refuses these in the name of a program, but not in its arguments.
+    // systemd refuses these characters in a program's name, but not in its arguments.
     let shell =
         if program.contains(['"', '\'', '\\', '$']) { r#"/bin/sh -c 'exec "$$0" "$$@"' "# } else { "" };
     format!("{shell}{} -s {}", quote(program), quote(store))
@@ -118,7 +118,7 @@ pub(super) fn unit_command(program: &str, store: &str) -> String {
 
 fn unit(program: &str, store: &str) -> String {
     let command = format!("{} autostart", unit_command(program, store));
-    // A prefix goes inside the quotes of the first word.
+    // The `-` prefix, which makes systemd ignore a failure, goes inside the quotes of the first word.
     let tolerant =
         command.strip_prefix('"').map_or_else(|| format!("-{command}"), |rest| format!("\"-{rest}"));
     format!(

@@ -101,7 +101,7 @@ pub fn remove_unused_entry(context: &Context) -> Result<(), Failure> {
     if names.iter().any(|name| context.store.machine(name).join(MARK).exists()) {
         return Ok(());
     }
-    // Without a home directory there is none.
+    // Without a home directory, there is no entry to remove.
     Entry::of(context.store.root()).map_or(Ok(()), |entry| entry.remove())
 }
 

@@ -20,7 +20,7 @@ static ENTERED: Once = Once::new();
 /// Moves this process into a scope of its own, once.
 pub fn enter() {
     ENTERED.call_once(|| {
-        // The caller's thread may have a runtime already.
+        // Use a new thread, because the caller's thread may already have an async runtime.
         if let Ok(Err(error)) = thread::spawn(enter_scope).join() {
             tracing::debug!(%error, "machines are not tied to the login");
         }
@@ -34,7 +34,7 @@ pub(crate) fn stay() {
 
 fn enter_scope() -> io::Result<()> {
     let pid = std::process::id();
-    // A scope outlives its first process, whose number may be used again.
+    // The name includes the start time, because a scope outlives its first process, whose pid may be reused.
     let scope =
         format!("rmachine-{pid}-{}.scope", workstation_os::start_time(pid.cast_signed()).unwrap_or_default());
     let pid = pid.to_string();

@@ -62,7 +62,7 @@ WantedBy=sockets.target
 
 /// Removes the files that serve a machine's socket when this user logs in, whichever machine they are for.
 pub fn remove(store: &Path) -> Result<(), Failure> {
-    // Without a home directory there are none.
+    // Without a home directory, there are no files to remove.
     Entry::of(store).map_or(Ok(()), |entry| remove_from(&entry.config))
 }
 

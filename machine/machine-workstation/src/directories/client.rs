@@ -29,7 +29,8 @@ pub(super) enum Request {
 
 impl Request {
     pub(super) fn sync(place: &MachineDir, number: u32) -> Self {
-        // The server works in the machine's directory, and JSON could not carry every path.
+        // Send a path relative to the machine's directory, which is the server's working directory. JSON cannot
+        // represent every absolute path.
         let store = place.relative_dir().components().map(|_| "..").collect();
         Self::Sync { store, number }
     }

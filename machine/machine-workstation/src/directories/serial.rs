@@ -41,12 +41,12 @@ fn state_file(dir: &Path, number: u32) -> PathBuf {
 /// Returns the state of a directory's file server.
 pub(super) fn state(machine: &Machine, number: u32) -> State {
     let Ok(mut file) = File::open(state_file(&machine.place.dir, number)) else { return State::Off };
-    // What is in the file is true only while its server lives.
+    // The file's content is valid only while its server is alive and holds the lock.
     if !matches!(file.try_lock_shared(), Err(TryLockError::WouldBlock)) {
         return State::Off;
     }
     let mut text = String::new();
-    // A server that is just writing has not done anything yet.
+    // The file may be unparsable while the server is writing it. Treat that server as not started yet.
     let read = file.read_to_string(&mut text).ok().and_then(|_| serde_json::from_str(&text).ok());
     read.unwrap_or(State::Off)
 }
@@ -93,7 +93,8 @@ pub(super) fn ensure(context: &Context, machine: &Machine, directory: &Directory
                 logged.trim()
             )));
         }
-        // One that ended at once found another that was about to end.
+        // A server exits at once if it finds an older server, which may itself be about to exit. Start it again in that
+        // case.
         if child
             .as_mut()
             .is_none_or(|child: &mut std::process::Child| matches!(child.try_wait(), Ok(Some(_))))

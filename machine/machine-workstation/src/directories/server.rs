@@ -47,7 +47,7 @@ pub(super) fn run(context: &Context, name: &MachineName) -> Result<ExitCode, Fai
     let channel = Arc::new(Channel::default());
     let doorbell = Arc::clone(&channel);
     let files = Server::new(move || doorbell.send(Order::Changed)).map_err(failed)?;
-    // A machine may still have cached the entries of a server that was killed.
+    // Start at a random id, because the machine may still have cached the entries of a server that was killed.
     let next_id = (uuid::Uuid::new_v4().as_u128() as u32) >> 1;
     let table = Mutex::new(Table { next_id, ..Table::default() });
     let shares = Arc::new(Shares { name: name.clone(), files: files.clone(), channel, table });
@@ -124,7 +124,7 @@ impl Shares {
             for stream in listener.incoming() {
                 clients.retain(|client| !client.is_finished());
                 if clients.len() >= MAX_CLIENTS {
-                    // Every answer has a time limit.
+                    // This wait is bounded, because every answer has a time limit.
                     let _ = clients.remove(0).join();
                 }
                 // A client that has gone needs no reply.
@@ -147,7 +147,7 @@ impl Shares {
             Request::Sync { store, number } => match self.sync(&store, number) {
                 Ok(()) => {
                     let state = self.state(number, MOUNT_LIMIT);
-                    // A container that starts next must not see what the machine has cached of older files.
+                    // The next container to start must not see stale files in the machine's cache.
                     let _ = self.files.settle(SETTLE_LIMIT);
                     state
                 }
@@ -194,7 +194,7 @@ impl Shares {
         });
         table.listed.clear();
         let mut binds = Vec::new();
-        // The shares around the current one that have a bind, with their entries.
+        // The stack of bound shares that enclose the current share. `ids` holds the ids of their entries.
         let mut around = Vec::<Directory>::new();
         let mut ids = Vec::new();
         for share in listed {

@@ -65,7 +65,7 @@ pub fn allow(dir: &Path) -> Result<(), Failure> {
 pub(crate) fn renew(dir: &Path) -> bool {
     let is_allowed = recorded(dir).is_some();
     if is_allowed {
-        // Without an agent in this environment, as in a start at login, the recorded one stays.
+        // If this environment has no agent, as when a machine starts at login, the recorded socket is kept.
         allow(dir)
             .unwrap_or_else(|failure| tracing::debug!(error = failure.message, "ssh agent not renewed"));
     }
@@ -128,7 +128,7 @@ pub(super) async fn serve(target: Target, mut boots: watch::Receiver<usize>, mut
         tokio::select! {
             () = forward(&target, agent.as_deref()) => {}
             () = changed => {}
-            // The session of a machine that rebooted is dead without a sign.
+            // Reconnect after a reboot, which kills the ssh session without any error.
             boot = boots.changed() => if boot.is_err() {
                 return;
             },

@@ -44,12 +44,12 @@ const SETTLE: Duration = Duration::from_secs(3);
 
 /// Runs the companion of a machine, unless a companion is already running.
 pub fn run(context: &Context, name: &MachineName) -> Result<ExitCode, Failure> {
-    // Away from the terminal: its Ctrl-C is not meant for us. A leader of a group cannot do this, but
-    // then a user started us by hand.
+    // Detach from the terminal, so that Ctrl-C there does not end this process. The call fails for a process group
+    // leader, which means that a user started this command by hand.
     let _ = nix::unistd::setsid();
     let machine = Machine::load(context, name)?;
     let dir = &machine.place.dir;
-    // Relative names: a socket's path may be longer than the kernel takes, and the store may move.
+    // Use relative paths, because a socket's full path may exceed the kernel's limit, and the store may move.
     std::env::set_current_dir(dir)
         .map_err(|error| Failure::because(format!("could not enter {}", dir.display()), &error))?;
     let place = MachineDir { dir: ".".into(), ..machine.place.clone() };
@@ -77,7 +77,7 @@ pub fn run(context: &Context, name: &MachineName) -> Result<ExitCode, Failure> {
         name: name.clone(),
         is_member: false,
     };
-    // Connections are relayed on the worker, also while this thread waits for QEMU.
+    // A worker thread keeps relaying connections while this thread waits for QEMU.
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build();
     runtime
         .map_err(|error| Failure::because("could not start", &error))?
@@ -127,7 +127,7 @@ impl State {
         let (sender, mut changes) = mpsc::channel(64);
         let (check_agent, agent_checks) = mpsc::channel(1);
         let agent = agent::serve(target, starts.clone(), agent_checks);
-        // Commands wait for an answer until there is something to say.
+        // Commands get no answer until the engine's first report has arrived or this deadline has passed.
         let deadline = sleep(SETTLE);
         let mut is_settled = url.is_none();
         let (ports, mut service_ports) = watch::channel(Bindings::new());
@@ -154,7 +154,7 @@ impl State {
                 Some(change) = changes.recv() => {
                     is_settled = true;
                     self.take(change).await;
-                    // Compose starts many at once.
+                    // Batch the changes, because Compose starts many containers at once.
                     while let Ok(change) = changes.try_recv() {
                         self.take(change).await;
                     }
@@ -163,7 +163,7 @@ impl State {
                 }
                 Some(_) = self.answers.join_next() => self.answer_claims(),
                 Ok((stream, _)) = listener.accept(), if is_settled => {
-                    // If one is pending, it will see the change too.
+                    // If a check is already pending, that check will see the change too.
                     let _ = check_agent.try_send(());
                     // The command may be gone; then the answer is not needed.
                     let _ = self.answer(stream).await;
@@ -200,7 +200,7 @@ impl State {
             }
             Change::Starting(id) => {
                 let Some(engine) = &self.engine else { return };
-                // It may be gone already.
+                // The container may be gone already.
                 let ports = engine.requested(&id).await.unwrap_or_default();
                 if !ports.is_empty() {
                     self.starting.insert(id, ports);
@@ -256,7 +256,7 @@ impl State {
     }
 
     async fn update(&mut self) {
-        // While the record cannot be read, its last forwards hold.
+        // If the record cannot be read, keep the forwards that were last read from it.
         if let Some((recorded, cluster)) = self.read_record() {
             self.is_member = cluster.is_some();
             let server = cluster.and_then(|name| ApiServer::of(self.store.cluster(&name), &recorded));

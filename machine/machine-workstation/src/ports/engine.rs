@@ -88,7 +88,7 @@ impl Engine {
     pub(super) async fn published(&self) -> Result<Bindings, Error> {
         let mut ports = bindings_of_list(&self.json(Request::get("/containers/json")).await?);
         match self.json(Request::get("/_node/ports")).await {
-            // An engine of an earlier release.
+            // An engine of an earlier release lacks this endpoint.
             Err(Error::Status(..)) => {}
             ingress => ports.extend(bindings_of_ingress(&ingress?)),
         }
@@ -138,7 +138,7 @@ pub(super) async fn follow(url: String, keys: &Path, mut starts: Receiver<usize>
 
 /// Forwards the engine's events until the stream ends. Returns whether the engine was reachable.
 async fn listen(url: &str, keys: &Path, changes: &Sender<Change>) -> bool {
-    // Created again each time, since keys are renewed.
+    // Create a new client each time, because the keys may have been renewed.
     let engine = match Engine::new(url, keys) {
         Ok(engine) => engine,
         Err(failure) => {
@@ -162,7 +162,7 @@ async fn listen(url: &str, keys: &Path, changes: &Sender<Change>) -> bool {
 async fn pass_status(engine: &Engine, changes: &Sender<Change>) {
     let mut messages = match engine.client.stream(&Request::post("/_node/workstation")).await {
         Ok(body) => Messages::new(body, MAX_STATUS),
-        // An engine of an earlier release.
+        // An engine of an earlier release lacks this endpoint.
         Err(Error::Status(..)) => return std::future::pending().await,
         Err(_) => return,
     };

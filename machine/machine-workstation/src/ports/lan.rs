@@ -40,7 +40,7 @@ pub fn set(context: &Context, machine: &Machine, is_wanted: bool) -> Result<(), 
     let reach =
         if is_wanted { "every computer that reaches this workstation" } else { "this workstation only" };
     eprintln!("what containers on {} publish is open to {reach}", machine.record.name);
-    // A port moves if another program has its number on one of the addresses that were added.
+    // A port gets a different number if another program is using its number on one of the added addresses.
     for warning in super::warnings(machine) {
         eprintln!("warning: {warning}");
     }

@@ -84,10 +84,10 @@ async fn accept<F: Future<Output = ()> + Send + 'static>(
             continue;
         };
         let Ok(permit) = CONNECTIONS.admit(&client) else { continue };
-        // The client has decided when to send; a failure only costs latency.
+        // The client has already decided when to send, so the relay adds no delay. A failure only costs latency.
         let _ = client.set_nodelay(true);
         let connection = serve(client);
-        // It ends with either of its sides, at the latest with the machine.
+        // The task ends when either side closes the connection, at the latest when the machine stops.
         tokio::spawn(async move {
             connection.await;
             drop(permit);
@@ -112,7 +112,7 @@ impl Backend {
         // Without a machine behind the port the client sees its connection close.
         let Ok(Ok(mut machine)) = timeout(CONNECT_LIMIT, self.connect()).await else { return };
         let _ = machine.set_nodelay(true);
-        // Either side may end as it likes.
+        // Errors are ignored, because either side may drop the connection at any time.
         let _ = copy_bidirectional_with_sizes(&mut client, &mut machine, BUFFER, BUFFER).await;
     }
 
@@ -197,7 +197,7 @@ mod tests {
         connection_limit::raise_descriptor_limit();
         let listener = Listener::tcp_relay(ANY.parse().unwrap(), &Backend::new(narrow_echo())).unwrap();
         let address = listener.address;
-        // Blocking, so that nothing is accepted meanwhile.
+        // Connect with blocking calls, so that the listener accepts nothing meanwhile.
         let connect = |_| std::net::TcpStream::connect_timeout(&address, NOT_DROPPED).unwrap();
         let clients: Vec<_> = (0..500).map(connect).collect();
         let mut open = Vec::new();

@@ -105,7 +105,7 @@ impl ContainerPort {
 /// Makes this process remain an ancestor of the QEMU processes that it starts, even though they daemonise. Raising the
 /// backlog of QEMU's ports needs permission to trace QEMU, and some systems let a process trace only its descendants.
 pub fn adopt_hypervisors() {
-    // Otherwise ssh and the engine keep QEMU's backlog there.
+    // If this fails on such a system, the ssh and engine ports just keep QEMU's default backlog.
     let _ = workstation_os::adopt_descendants();
 }
 
@@ -150,7 +150,8 @@ pub fn await_review(machine: &Machine) -> Vec<String> {
     let url = machine.driver.engine_url().unwrap_or_default();
     let body =
         machine_control::engine::get(&url, &machine.place.dir, "/_node/workstation/review", REVIEW_LIMIT);
-    // An engine of an earlier release has no review. Its ports move, and `status` says so.
+    // An engine of an earlier release has no review endpoint. Its conflicting ports get other numbers, which `status`
+    // reports.
     let stopped: BTreeMap<String, String> =
         serde_json::from_slice(&body.unwrap_or_default()).unwrap_or_default();
     let stopped = stopped.iter().map(|(name, reason)| format!("container `{name}` does not run: {reason}"));
@@ -200,7 +201,7 @@ pub fn call_companion(
 /// not wait for the engine.
 pub fn warnings(machine: &Machine) -> Vec<String> {
     let ports = known(machine);
-    // A user who closed a port knows it.
+    // A port that the user closed needs no warning.
     let unexpected = ports.iter().filter(|port| !port.note.is_empty() && port.note != CLOSED);
     unexpected.map(|port| warning(&machine.record.name, port)).collect()
 }

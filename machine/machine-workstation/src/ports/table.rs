@@ -72,7 +72,7 @@ impl Table {
     /// if the machine uses the number as a substitute for another port, because the substitute is released as soon as a
     /// container publishes that number.
     pub(super) fn holds(&self, port: MachinePort, recorded: &[Forward]) -> bool {
-        // A front has a note if another program listens on IPv6.
+        // Skip a port whose `front` has a note, which means that another program listens on its number over IPv6.
         let whole = self.published.values().filter(|opened| opened.front.note.is_empty());
         let published = whole.filter_map(|opened| match &opened.way {
             Way::Hypervisor(forward) | Way::Ssh(forward) => Some(forward),
@@ -96,7 +96,8 @@ impl Table {
         if wanted.is_empty() && added.is_empty() && self.is_empty() {
             return Ok(());
         }
-        // QEMU answers within a millisecond. One that does not would carry no connection meanwhile either.
+        // Blocking is acceptable here. QEMU answers within a millisecond, and a QEMU that is stalled would not be
+        // forwarding connections either.
         let mut ports = vm.ports()?;
         let ports = ports.as_mut();
         let in_qemu = ports.all()?;
@@ -127,7 +128,8 @@ impl Table {
             }
         }
 
-        // The user's come first: a former companion may have had them, so that their numbers are free now.
+        // Open the user's forwards first. If a former companion held them, their numbers are free now, and a published
+        // port could take them.
         let new = |forward: &Forward| self.added.iter().all(|(known, _)| known != forward);
         let new: Vec<Forward> = added.into_iter().filter(new).collect();
         let has_backlog = !new.is_empty() && ports.raise_backlogs();
@@ -135,12 +137,12 @@ impl Table {
             let is_served = in_qemu.contains(&forward) && (has_backlog || forward.protocol == Protocol::Udp);
             match front(ports, &forward, is_served) {
                 Ok(front) => self.added.push((forward, front)),
-                // The next change is another chance.
+                // This is retried at the next change.
                 Err(error) => eprintln!("{}", chain(&error)),
             }
         }
         let opened = self.open_new(ports, recorded, wanted, &notes);
-        // What is left and not published any more is of no use.
+        // Close the leftover forwards whose ports are no longer published.
         if is_complete {
             for forward in std::mem::take(&mut self.left) {
                 self.close(ports, Some(forward));
@@ -165,7 +167,7 @@ impl Table {
         wanted.retain(|binding, _| !self.published.contains_key(binding));
         let mut has_backlog = None;
         let mut result = Ok(());
-        // Downwards, so that 8080 has its own number before 80 looks for another.
+        // Go in descending order, so that port 8080 gets its own number before port 80 looks for a substitute.
         for (binding @ (port, only_at), container) in wanted.into_iter().rev() {
             let opened = match only_at {
                 _ if self.closed.contains(&port) => Ok((Way::Closed, Front::default(), CLOSED.to_owned())),
@@ -190,7 +192,8 @@ impl Table {
             }
             self.published.insert(binding, Opened { container, way, front, is_on_lan: self.is_on_lan, note });
         }
-        // Once for all the others: it takes as long as QEMU has ports.
+        // Raise the backlogs of the remaining new ports in one call, because each call takes time in proportion to
+        // QEMU's number of ports.
         if has_backlog == Some(true) {
             ports.raise_backlogs();
         }
@@ -201,7 +204,7 @@ impl Table {
         let Some(forward) = forward else { return };
         if let Err(error) = ports.close(&forward) {
             eprintln!("{}", chain(&error));
-            // The next change is another chance.
+            // This is retried at the next change.
             self.left.push(forward);
         }
     }
@@ -259,7 +262,7 @@ impl Table {
         if address.is_loopback() && !is_here {
             note = format!("this workstation does not have the address {address}");
         }
-        // With 0 the kernel chooses.
+        // The last resort is port 0, which lets the kernel choose.
         for number in port.numbers().chain([0]) {
             match listen(SocketAddr::new(host_address, number)) {
                 Ok(listener) => {

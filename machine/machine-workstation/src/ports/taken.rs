@@ -68,7 +68,7 @@ fn taken_address(binding @ (port, _): Binding, is_on_lan: bool) -> Option<Socket
     addresses(binding, is_on_lan).find(|address| {
         match probe(port.protocol, *address).map_err(|it| it.kind()) {
             Err(ErrorKind::AddrInUse) => true,
-            // For a low port, that error hides the other.
+            // For a privileged port, `PermissionDenied` hides `AddrInUse`.
             Err(ErrorKind::PermissionDenied) if port.protocol == Protocol::Tcp => is_served(*address),
             Err(ErrorKind::PermissionDenied) => receives_datagrams(*address),
             _ => false,

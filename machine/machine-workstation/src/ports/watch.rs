@@ -38,7 +38,7 @@ fn follow(process: &OwnedFd, writes: &WriteWatch, report: &Path, starts: &Sender
             return;
         }
         if reported {
-            // Only that something was reported matters.
+            // Discard the notifications, because all that matters is that the file was written to.
             writes.clear();
             let count = count(&fs::read(report).unwrap_or_default());
             starts.send_if_modified(|seen| std::mem::replace(seen, count) != count);
@@ -70,7 +70,7 @@ mod tests {
             report.write_all(line.as_bytes()).expect("written");
         };
         report_stage(Stage::Engine);
-        // Like the descriptor of a process it becomes readable at the end.
+        // The pipe stands in for a process descriptor: it becomes readable when `alive` is dropped.
         let (process, alive) = io::pipe().expect("a pipe");
         let mut starts = engine_starts(process.into(), &path).expect("watched");
         assert_eq!(*starts.borrow_and_update(), 1);

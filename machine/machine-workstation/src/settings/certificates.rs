@@ -115,7 +115,7 @@ fn certificates(path: &Path) -> std::io::Result<String> {
     if found.is_empty() {
         return Err(std::io::Error::other("it holds no certificate"));
     }
-    // Some put a whole bundle here.
+    // Some users put a whole CA bundle here, so leave out the public CAs.
     found.retain(|certificate| !hostos_trust::is_public(certificate));
     Ok(found.iter().map(hostos_trust::to_pem).collect())
 }

@@ -40,7 +40,7 @@ fn translate(text: &str, own: &str) -> (BTreeMap<String, Vec<IpAddr>>, Option<St
     let cost = |(name, _): &(String, IpAddr)| name.len() + OVERHEAD;
     let mut entries: Vec<_> =
         text.lines().flat_map(entries_of).filter(|(name, _)| !is_local(name, own)).collect();
-    // A block list is long, and the machine does well without it.
+    // Drop the blocked names first: a block list is long, and the machine works without it.
     if entries.iter().map(cost).sum::<usize>() > BUDGET {
         entries.retain(|entry| !is_blocked(entry));
     }

@@ -32,7 +32,7 @@ pub(super) async fn keep_spare_connections(server: &Server) {
         server.pool.refill().await;
         if timeout(MAX_AGE, requests.changed()).await.is_err() {
             server.pool.prune();
-            // The server has the sender.
+            // This cannot fail, because `server` owns the sender.
             let _ = requests.changed().await;
         }
         sleep(REFILL_DELAY).await;
@@ -47,7 +47,7 @@ pub(super) async fn collect_shares(server: Arc<Server>) {
         requests.mark_unchanged();
         let mut removals = None;
         if server.pool.is_connected() && server.shares.exist() {
-            // First, so that none is missed.
+            // Subscribe before collecting, so that no removal is missed.
             removals = timeout(SUBSCRIBE_LIMIT, subscribe(&server)).await.ok().flatten();
             let is_settled = collect(server.clone()).await;
             if !is_settled || removals.is_none() {

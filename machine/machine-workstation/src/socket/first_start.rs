@@ -21,7 +21,7 @@ const STATE_LIMIT: Duration = Duration::from_secs(10);
 pub(super) fn start(context: &Context, name: &MachineName) -> Result<(), Failure> {
     let is_stopped =
         |machine: &Machine| machine.state(STATE_LIMIT).is_ok_and(|state| state == State::Stopped);
-    // Autostart may be at it already.
+    // Autostart may already be starting the machine.
     wait_for_other_commands(context, name);
     let machine = Machine::load(context, name)?;
     if machine.kind.hypervisor().is_none() || !is_stopped(&machine) {

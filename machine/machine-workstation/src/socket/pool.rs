@@ -158,7 +158,7 @@ impl Pool {
 impl State {
     fn prune(&mut self) {
         self.idle.retain(|(_, used)| used.elapsed().is_ok_and(|age| age < MAX_AGE));
-        // Between requests an engine sends nothing but the end of the connection.
+        // An engine sends nothing between requests, so an idle connection is readable only if it was closed.
         if self.idle.iter_mut().any(|(connection, _)| connection.reader.fill().now_or_never().is_some()) {
             *self = Self::default();
         }
@@ -184,7 +184,7 @@ impl Endpoint {
         let connect = async {
             let stream = TcpStream::connect(self.address).await?;
             stream.set_nodelay(true)?;
-            // A remote machine may vanish under a stream that is silent for hours.
+            // Keepalives detect a remote machine that vanishes while a stream is idle, which can last for hours.
             nix::sys::socket::setsockopt(&stream, nix::sys::socket::sockopt::KeepAlive, &true)?;
             nix::sys::socket::setsockopt(&stream, nix::sys::socket::sockopt::TcpKeepIdle, &60)?;
             dial::tls(stream, Arc::clone(&self.tls), self.name.clone()).await

@@ -33,12 +33,12 @@ pub(super) async fn check(
     engine: &mut Connection,
     container: &str,
 ) -> io::Result<Result<Advice, String>> {
-    // An unknown container has no ports here, and the engine reports it.
+    // An unknown container is treated as having no ports. The engine reports the error itself.
     let described = call(engine, &format!("GET /containers/{container}/json")).await?;
     if leaves_a_choice(&described["HostConfig"]) {
         let server = server.clone();
         if let Err(failure) = tokio::task::spawn_blocking(move || send_taken_ports(&server)).await? {
-            // The companion then moves a port that is taken, and `status` says so.
+            // If the engine then picks a port that is taken, the companion uses another number, which `status` reports.
             eprintln!("{}", failure.message);
         }
     }
@@ -52,7 +52,7 @@ pub(super) async fn check(
     let Some(conflict) = tokio::task::spawn_blocking(move || conflict(&server, &bindings, &[])).await? else {
         return Ok(Ok(Advice { hint, ..Advice::default() }));
     };
-    // As the engine does after a failed start. `docker run --rm` waits for it.
+    // Remove the container, as the engine does after a failed start. `docker run --rm` waits for the removal.
     if described["HostConfig"]["AutoRemove"] == true {
         call(engine, &format!("DELETE /containers/{container}?v=1")).await?;
     }
@@ -159,7 +159,8 @@ pub(super) fn conflict(server: &Server, bindings: &Bindings, tolerated: &[Forwar
     let published = ports::call_companion(&server.context, &machine, Request::Look).ok()?;
     let mut own = machine.driver.forwards();
     own.retain(|forward| !is_moved(forward));
-    // If another container of the machine has the port, the engine says so. One that was moved there gives way.
+    // If another container on the machine publishes the port, the engine reports the conflict. A port that only uses
+    // this number as a substitute releases it.
     own.extend(published.into_iter().map(|port| port.forward));
     own.extend_from_slice(tolerated);
     let is_own = |port: MachinePort| {

@@ -96,7 +96,7 @@ async fn handle(server: &Arc<Server>, client: &mut Client, mut request: Request)
     let mut repeat = is_safe.then(|| client.reader.buffer[..request.length].to_vec());
     server.start_machine_once().await;
     server.requests.send_replace(());
-    // Before anything is shared: a machine that is off is the first thing to report.
+    // Connect before sharing anything, so that a stopped machine is the first error to be reported.
     let mut engine = if let Some(open) = server.pool.take() {
         open
     } else {
@@ -143,7 +143,7 @@ async fn handle(server: &Arc<Server>, client: &mut Client, mut request: Request)
             }
             Outcome::Unanswered(error) => {
                 server.pool.reset();
-                // After a restart of the machine, an open connection is dead without a sign.
+                // Repeat a safe request once, because a restart of the machine silently kills the pooled connections.
                 let Some(head) = repeat.take() else {
                     return Err(unavailable(Failure::because("its engine did not answer", &error)));
                 };
@@ -258,7 +258,8 @@ async fn pass_hangup(
     engine: &mut (impl AsyncWrite + Unpin),
     is_whole: &mut bool,
 ) -> Infallible {
-    // Bytes after the request are the next one, or the start of a stream. They wait for the response.
+    // Any bytes after the request belong to the next request or to a stream. They stay buffered until the response has
+    // arrived.
     if !*is_whole || (client.buffer.is_empty() && client.fill().await.is_err()) {
         *is_whole = false;
         let _ = engine.shutdown().await;

@@ -109,7 +109,7 @@ async fn serve(context: &Context, server: Arc<Server>, path: &Path) -> io::Resul
             _ = interrupt.recv() => return Ok(()),
         }
     }
-    // The machine was removed or renamed, or another server took over. Requests under way go on.
+    // The machine was removed or renamed, or another server took over. Let the requests in progress finish.
     drop((listener, chores));
     server.is_retired.send_replace(true);
     while !is_terminated() && !clients.is_empty() {
@@ -127,11 +127,11 @@ fn watch_file(path: &Path) -> io::Result<Arc<Notify>> {
     thread::Builder::new().name("socket-file".into()).spawn(move || {
         loop {
             if let Ok(events) = &events {
-                // An interruption is one more check.
+                // An interrupted `poll` just causes an extra check.
                 let _ = poll(&mut [PollFd::new(events.as_fd(), PollFlags::POLLIN)], PollTimeout::NONE);
                 events.clear();
             } else {
-                // Editors may have used up this user's watches.
+                // Fall back to periodic checks. Editors may have used up this user's inotify watches.
                 thread::sleep(TICK);
             }
             notifier.notify_one();
@@ -157,7 +157,7 @@ fn inherited_inode(path: &Path) -> Option<u64> {
 /// Binds the socket under a temporary name, and gives it its final name only once it is private and accepts
 /// connections.
 fn bind(path: &Path) -> io::Result<(UnixListener, u64)> {
-    // No longer than the final name, which is known to fit.
+    // The temporary name is no longer than the final name, which is known to fit in a socket address.
     let draft = path.with_file_name(format!(".{}.s", std::process::id()));
     // Usually there is none. If one stays, binding reports it.
     let _ = fs::remove_file(&draft);

@@ -85,7 +85,7 @@ impl Shares {
         if let Call::Start(container) = call {
             return self.repair(call, container).map(|()| prepared).map_err(|failure| one_line(&failure));
         }
-        // Like Go's decoder, it ignores what follows the first value.
+        // Ignore anything after the first JSON value, as Go's decoder does.
         let first = serde_json::Deserializer::from_slice(&prepared.body).into_iter::<Value>().next();
         let Some(Ok(mut request)) = first else { return Ok(prepared) };
         let binds = call.binds(&request);
@@ -121,7 +121,7 @@ impl Shares {
         let mut recent = self.recent();
         let shares = Machine::load(&self.context, &self.name)?.driver.directories();
         let mut places: Vec<_> = binds.iter().zip(self.places(binds)?).collect();
-        // A directory first, so that what is in it needs no share of its own.
+        // Sort each directory before its contents, so that the contents need no shares of their own.
         places.sort_by(|(a, a_place), (b, b_place)| {
             (path_of(a_place), a.read_only).cmp(&(path_of(b_place), b.read_only))
         });
@@ -216,7 +216,7 @@ impl Shares {
             let Some(share) = broken.iter().find(|it| Path::new(&bind.source).starts_with(&it.target)) else {
                 continue;
             };
-            // The engine's words only choose among the shares: path and rights are the recorded ones.
+            // The engine's answer only selects a share. The path and the access mode come from our own record.
             bind.source = share.source.to_string_lossy().into_owned();
             bind.read_only = share.read_only;
             for place in self.places(&[bind])?.iter().filter(|place| path_of(place) == share.source) {
@@ -312,7 +312,7 @@ impl Files for LocalFiles {
 
     fn is_own(&self, path: &Path) -> bool {
         let user = nix::unistd::geteuid();
-        // Root owns the system's directories too.
+        // Root also owns the system's directories, so for root only paths below /var can be projects.
         let may_be_project = !user.is_root() || path.starts_with("/var");
         may_be_project && fs::symlink_metadata(path).is_ok_and(|file| file.uid() == user.as_raw())
     }

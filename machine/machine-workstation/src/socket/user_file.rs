@@ -24,7 +24,8 @@ pub(super) fn write(path: &Path, content: &[u8]) -> Result<(), Failure> {
     let before = fs::metadata(&real).ok();
     machine_store::write_atomic(&real, content, 0o600)?;
     if let Some(before) = before {
-        // Only root can give a file away, as under `sudo` with the user's HOME.
+        // Keep the file's owner, which matters under `sudo` with the user's HOME. Errors are ignored, because only root
+        // can change the owner.
         let _ = std::os::unix::fs::chown(&real, Some(before.uid()), Some(before.gid()));
         fs::set_permissions(&real, before.permissions()).map_err(failed)?;
     }

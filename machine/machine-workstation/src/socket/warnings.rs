@@ -118,7 +118,7 @@ pub(super) fn of_share(path: &Path, read_only: bool) -> Vec<String> {
             format!("{limit} {verb} {}. If another Docker left it there, run `{cure}`", quote(entry))
         }));
     } else if let Some(verb) = denial(path, !read_only && path.is_dir()) {
-        // The system's files must keep their owners.
+        // Do not suggest `chown` here, because the system's files must keep their owners.
         let shown = quote(path);
         warnings.push(match denial(path, false) {
             Some(_) => {

@@ -90,7 +90,7 @@ pub(crate) fn run(context: &Context, args: &Apply) -> Result<ExitCode, Failure> 
     check_access(&run)?;
     let _lock = if args.dry_run { None } else { Some(lock(context, cluster)?) };
     if cluster::find(context, cluster)?.is_some() {
-        // The store may be elsewhere, or behind a firewall that has yet to admit this workstation.
+        // The store's members may have new addresses, or be behind a firewall that has yet to admit this workstation.
         moved::follow_cluster(context, cluster);
     }
     let _turn = if args.dry_run { None } else { Some(turn::take(context, cluster, "apply")?) };
@@ -163,7 +163,7 @@ fn print(run: &Run<'_>, plan: &Plan, is_new: bool) {
 
 fn conclude(run: &Run<'_>, plan: &Plan, has_changed: bool) -> Result<ExitCode, Failure> {
     if plan.notes.contains(&Note::NoQuorum) {
-        // Its error says how to get one.
+        // The error from this call explains how to regain a quorum.
         quorum::require_majority(run.context, &cluster::load(run.context, run.cluster)?)?;
     }
     if !run.args.dry_run {

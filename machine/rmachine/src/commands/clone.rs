@@ -79,7 +79,7 @@ pub(crate) fn settle(
     extra: Option<&hostos_config::Config>,
 ) -> Result<(), Failure> {
     let mut machine = Machine::of(context, record)?;
-    // Until it is whole it is kept beside its place.
+    // The machine stays in the draft directory until it is complete.
     machine.place.dir = draft.path().to_owned();
     if let Some(extra) = extra {
         machine_store::write_atomic(&draft.path().join(ignition::EXTRA), extra.to_json().as_bytes(), 0o600)?;

@@ -331,7 +331,7 @@ fn remove(context: &Context, args: &Remove) -> Result<ExitCode, Failure> {
         return Err(Failure::new(format!("cluster `{name}` still has machines: {}", names.join(", ")))
             .hint(format!("remove them first, or all with `rmachine cluster rm -f {name}`")));
     }
-    // Workers that joined by themselves have records only as members.
+    // Add the workers that joined by themselves, which are recorded only as members of the cluster.
     machines.extend(cluster::all_machines(context, name)?.into_iter().map(|machine| machine.record.name));
     machines.sort();
     machines.dedup();

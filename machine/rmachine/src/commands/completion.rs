@@ -33,7 +33,7 @@ pub(crate) fn run(args: &Completion) -> Result<ExitCode, Failure> {
         Shell::Bash => put!("{}", include_str!("completion/rmachine.bash")),
         Shell::Zsh => put!("{}", include_str!("completion/rmachine.zsh")),
         Shell::Fish => put!("{}", include_str!("completion/rmachine.fish")),
-        // Commands and flags only.
+        // For other shells, only commands and flags are completed.
         other => {
             let mut script = Vec::new();
             clap_complete::generate(other, &mut crate::command(), "rmachine", &mut script);

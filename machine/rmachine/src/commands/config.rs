@@ -37,7 +37,8 @@ pub(crate) fn run(context: &Context, args: &Config) -> Result<ExitCode, Failure>
         say!("--{flag}=\"{}/{file}\"", reach.keys);
     }
     say!("-H={}", reach.url);
-    // Programs match the lines above with their quotes, so those stay. For docker, the last value of a flag counts.
+    // Other programs expect the quotes in the lines above, so those lines stay. The flags can be repeated without
+    // quotes, because docker uses a flag's last value.
     let needs_quotes = !reach.keys.chars().all(|it| it.is_alphanumeric() || "/._-+@:,".contains(it));
     if !needs_quotes && client_keeps_quotes() {
         for (flag, file) in FILES {
@@ -73,7 +74,7 @@ pub(crate) fn reach(context: &Context, name: &MachineName) -> Result<Reach, Fail
 pub(crate) fn reach_at(context: &Context, machine: &Machine, url: String) -> Result<Reach, Failure> {
     moved::follow(context, machine)?;
     renew_client_copy(context, &machine.place.dir);
-    // Also of an engine that is not ours: what is printed next goes into `eval`.
+    // Check the connection even if the engine is not ours, because the output that follows is passed to `eval`.
     engine::get(&url, &machine.place.dir, "/_ping", LIMIT)
         .map_err(|failure| unusable(machine, &url, &failure))?;
     if let Err(failure) = ports::ensure(context, machine) {

@@ -90,7 +90,7 @@ fn connect(dir: &Path, socket: &str, limit: Duration) -> io::Result<Option<UnixS
 
 /// Copies both ways until the user leaves (`true`) or the machine ends (`false`).
 fn relay(mut console: &UnixStream) -> io::Result<bool> {
-    // Unbuffered, so that `poll` sees all that is unread.
+    // Read standard input without a buffer, so that `poll` sees all unread input.
     let mut input = File::from(io::stdin().as_fd().try_clone_to_owned()?);
     let mut buffer = [0_u8; 4096];
     let mut typed = Vec::<u8>::new();
@@ -115,7 +115,7 @@ fn relay(mut console: &UnixStream) -> io::Result<bool> {
             leaves = buffer[..length].contains(&ESCAPE);
             typed.extend(buffer[..length].iter().take_while(|byte| **byte != ESCAPE));
         }
-        // A machine that has ended shows in the read below.
+        // Write errors are ignored, because the read below detects a machine that has stopped.
         let written = if typed.is_empty() { 0 } else { console.write(&typed).unwrap_or(0) };
         typed.drain(..written);
         match console.read(&mut buffer) {

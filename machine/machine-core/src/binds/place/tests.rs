@@ -157,7 +157,7 @@ fn what_the_user_shared_by_hand_counts() {
     );
     let read_only = || share("/home/me/big", "/home/me/big", true);
     assert_eq!(with("/home/me/big", read_only()), Ok(Place::Machine("/home/me/big".into())));
-    // A new link may lead to what is shared, but not gain the right to write.
+    // A new symlink may point into a read-only share, but must not gain write access to it.
     assert!(with("/home/me/p/new", read_only()).is_err());
     let home = || share("/home/me", "/home/me", false);
     assert_eq!(with("/home/me/p/new", home()), Ok(Place::Share("/home/me/big".into())));

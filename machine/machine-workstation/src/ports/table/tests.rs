@@ -111,7 +111,7 @@ async fn ports_are_open_on_both_loopbacks_whether_the_backlog_can_be_raised_or_n
         let port = free_port();
         let published = Bindings::from([((tcp(port), None), "web".to_owned())]);
         let mut table = vm.table(&recorded);
-        // The second is the companion after a crash.
+        // The second round simulates a new companion after a crash.
         for _ in 0..2 {
             table = vm.table(&recorded);
             tokio::task::yield_now().await;

@@ -81,7 +81,7 @@ fn creation(
         let name = if !has_record(run.context, name)? {
             name.clone()
         } else if run.context.store.load(name)?.is_complete() {
-            // Its predecessor still has the name at the provider.
+            // Check under a temporary name, because the machine to be replaced still has the real name at the provider.
             format!("new-{:.8}", Uuid::new_v4().to_string()).parse().expect("it is a valid name")
         } else {
             continue;

@@ -80,7 +80,8 @@ pub(super) fn observed(
         if is_met && found.get(&key).is_none_or(|(_, change)| *change == Change::Never) {
             found.insert(key, (wanted, Change::Never));
         } else if is_complete {
-            // A switch that was left out is off, and any other value differs.
+            // The machine was created without this option. Record it as `false`, which is right for a switch and makes
+            // any other value count as a change.
             let change = if member.is_some() { Change::Never } else { change_of(&key) };
             found.entry(key).or_insert((digest("false"), change));
         }
@@ -144,7 +145,8 @@ fn of_own(machine: &Machine, lacks_image: bool) -> Result<(Observed, bool), Fail
     }
     let Some(created) = created_with(machine) else { return Ok((found, false)) };
     for (key, value) in created {
-        // The record may have a converted value, but only the record follows changes by hand.
+        // Prefer the digest from creation, because the record may hold a converted value. For an option that can be
+        // changed, keep the record's digest, because only the record reflects manual changes.
         if found.get(&key).is_none_or(|(_, change)| *change == Change::Never) {
             let change = change_of(&key);
             found.insert(key, (value, change));

@@ -57,7 +57,7 @@ pub(crate) fn run(context: &Context, Export { name, dir }: &Export) -> Result<Ex
     if let Some(record) = kubernetes::installed(context, name)? {
         lines.extend(kubernetes_lines(&record.settings));
     }
-    // Older managers have no floating addresses, and fail.
+    // Errors are ignored, because older managers do not support floating addresses.
     if let Ok(held @ [_, ..]) = addresses::list(&kv, |_| true).as_deref() {
         lines.push(format!("addresses: {}", list(held.iter().map(|it| it.address))));
     }
@@ -145,7 +145,7 @@ fn option_lines(machine: &Machine, files: &mut Files) -> Result<Vec<String>, Fai
         lines.push(if flags::is_switch(&flag) {
             format!("{key}: true")
         } else if flags::may_be_path(&flag) && values[0].starts_with("machines/") {
-            // The machine's own key.
+            // This path is the machine's own key, which is not exported.
             continue;
         } else {
             setting(key, &values, flags::is_list(&flag))

@@ -76,7 +76,7 @@ pub(super) fn problems(run: &Run<'_>) -> Result<Vec<String>, Failure> {
             problems.push(note);
         }
     }
-    // The swarm notices only after a moment that their node is gone.
+    // Check for stranded services too, because the swarm takes a moment to notice that a service's node is gone.
     for name in stacks::stranded(run)? {
         problems.push(format!("service {name} does not run: see `docker service ps {name}`"));
     }

@@ -210,7 +210,7 @@ fn add_nodes(context: &Context, record: &Cluster, machines: &mut [ObservedMachin
         found.is_upgrading = updates.is_holder(&id);
         let Some(node) = by_id.get(swarm_api::node_id(&id).as_str()) else { continue };
         if found.state == State::Down && node["Status"]["State"] == "ready" {
-            // Only this workstation does not reach it.
+            // The swarm still sees the machine, so only this workstation cannot reach it.
             found.state = State::Unknown;
         }
         let spec = &node["Spec"];
@@ -243,7 +243,7 @@ fn examine(
         return Ok((found, None));
     }
     if joined::membership_of(run.context, &found.name).is_some() {
-        // A machine accepts an administrator's ssh key a moment after the login.
+        // Retry, because a machine starts accepting an administrator's ssh key only a moment after the cluster login.
         eventually(run.context, ANSWER_TIMEOUT, || machine_control::ssh::shell(&machine).map(drop))?;
     }
     let comparison =

@@ -107,7 +107,8 @@ pub(super) fn observed(
     };
     for (flag, values) in stored_flags(machine) {
         let name = own_name(machine, &flag);
-        // Addresses change, and lists may have an item for each machine of the entry.
+        // Addresses are skipped because they change. Lists are skipped because they may have one item for each machine
+        // of the file's entry.
         if !flags::is_list(&flag) && !flags::may_be_path(&flag) && !name.ends_with("address") {
             let is_defining = DEFINING.contains(&name) && !values.is_empty();
             let values = if values.is_empty() { defaults(&flag) } else { values };
@@ -129,7 +130,7 @@ pub(super) fn observed(
     let resources = machine.driver.resources().ok();
     for (index, (key, next)) in sizes(machine).into_iter().enumerate() {
         match resources {
-            // A change that waits for a restart differs from every value.
+            // A change is waiting for a restart. Report an empty value, which differs from any desired value.
             Some((now, _)) if numbers(now)[index] != next => add(key, String::new(), Change::Restart),
             Some(_) => add(key, next.to_string(), Change::Restart),
             None => add(key, next.to_string(), Change::Never),

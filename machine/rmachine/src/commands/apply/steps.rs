@@ -86,7 +86,7 @@ fn create_machines(run: &Run<'_>, names: &[MachineName]) -> Result<(), Failure> 
         create.from_file.options.insert(name.clone(), json!(digests::desired(run, name)).to_string());
     }
     create::run(run.context, &create.erasing(run.args.yes && run.args.prune))?;
-    // The storage path of a CI job may not outlast this run.
+    // Publish the digests now, because the storage path of a CI job may not outlast this run.
     failure::warn(digests::publish(run));
     Ok(())
 }
@@ -209,7 +209,7 @@ fn reinstall(run: &Run<'_>, name: &MachineName) -> Result<ExitCode, Failure> {
 }
 
 fn remove(run: &Run<'_>, name: &MachineName) -> Result<ExitCode, Failure> {
-    // Its end publishes the removal, before a successor takes the name.
+    // Dropping `_turn` publishes the removal, before a new machine takes the name.
     let _turn = turn::take(run.context, run.cluster, "apply")?;
     let is_member = cluster::find(run.context, run.cluster)?.is_some_and(|it| it.members.contains_key(name));
     let works = Machine::load(run.context, name).is_ok_and(|it| it.record.is_complete() && it.url().is_ok());

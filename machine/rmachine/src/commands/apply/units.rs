@@ -118,7 +118,8 @@ pub(super) fn store(run: &Run<'_>, name: &str) -> Result<(), Failure> {
     if unit.name.is_template() {
         return fleetctl(run, &["submit", &unit.path]);
     }
-    // It may require, or share a machine with, a new unit that comes later in the plan.
+    // Load all new units first, because this unit may require, or share a machine with, a unit that comes later in the
+    // plan.
     let new = run.input.units.iter().filter(|other| !present.contains_key(&other.name));
     let mut paths: Vec<&str> = new.map(|other| other.path.as_str()).collect();
     let is_loaded = unit.state == TargetState::Loaded;

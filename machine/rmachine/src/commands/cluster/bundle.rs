@@ -38,7 +38,7 @@ const COMMANDS: [(&str, &str); 9] = [
         "cat /etc/os-release; uname -a; date -u; cat /proc/uptime /proc/loadavg /proc/meminfo; df -h",
     ),
     ("network.txt", "ip address; ip route"),
-    // Descriptions may be command lines.
+    // Unit descriptions are left out, because they may contain command lines.
     ("units.txt", "systemctl list-units --all --plain --no-legend | awk '{print $1, $2, $3, $4}'"),
     ("kernel.log", "dmesg"),
     ("engine.txt", "docker version; docker info"),

@@ -51,7 +51,7 @@ pub(super) fn run(context: &Context, Cert { action }: &Cert) -> Result<ExitCode,
     | Action::Revoke { cluster, .. }) = action;
     moved::follow_cluster(context, cluster);
     let observation = require_majority(context, &cluster::load(context, cluster)?)?;
-    // A member that is cut off may have the newest revision too.
+    // Prefer the leader, because a member that is cut off may have the newest revision too.
     let leader = observation.statuses.iter().find(|(_, status)| Some(status.id) == observation.leader());
     let member = leader.map(|(name, _)| name).or(observation.newest().map(|(name, _)| name));
     let member = member.ok_or_else(|| no_majority(&observation.quorum))?;

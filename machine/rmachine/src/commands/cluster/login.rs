@@ -24,7 +24,7 @@ pub(super) struct Login {
 }
 
 pub(super) fn run(context: &Context, args: &Login) -> Result<ExitCode, Failure> {
-    // clap would quote the token in its error.
+    // The token is parsed here, because clap would print it in an error message.
     let token = args.token.parse::<Token>().map_err(|reason| Failure::new(reason).code(Failure::MISUSED))?;
     let name = args.name.clone().map_or_else(|| known(&token.cluster), Ok)?;
     let user = users::log_in(context, &name, &token, args.force)?;

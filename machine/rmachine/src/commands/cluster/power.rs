@@ -62,7 +62,7 @@ fn select_machines(
     }
     let mut names = Vec::new();
     for machine in machines {
-        // One that was never finished is for create or rm.
+        // Skip a machine whose creation never finished: it needs `create` or `rm`.
         if machine.record.is_complete() && holds(&machine)? {
             names.push(machine.record.name);
         }

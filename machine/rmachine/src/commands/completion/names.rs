@@ -24,7 +24,7 @@ pub(super) fn at(position: &Position<'_>) -> Option<Vec<Candidate>> {
             tools::complete(&context, program, cluster.as_ref(), position);
             None
         }
-        // New names are the user's to find.
+        // These arguments are new names, so there is nothing to suggest.
         (["create", ..] | ["cluster", "create"] | ["pxe", ..] | ["import"], "name" | "names") => None,
         (["ssh"], "command") => None,
         (["cluster", ..], "name") | (_, "cluster") => Some(clusters(&context)),

@@ -8,13 +8,13 @@ use regex::Regex;
 /// The patterns of secrets. The text that the first group matches stays, and the rest of the match is replaced.
 const PATTERNS: [&str; 8] = [
     r#"()-----BEGIN [A-Z ]*PRIVATE KEY-----[^"]*?(?:-----END [A-Z ]*-----|\z)"#,
-    // A key that was cut short ends with the string that contains it.
+    // A truncated key has no END line, so match to the end of the enclosing string.
     r#"()-----BEGIN [A-Z ]*PRIVATE KEY-----(?:[^"\\]|\\[^"])*"#,
     r"(SWMTKN-|SWMKEY-|RMUSER-|AGE-SECRET-KEY-)[A-Za-z0-9+/_-]+",
     r#"(://)[^\s/"\\]*@"#,
     r#"(://[^\s?"\\]*\?)[^\s"\\]+"#,
     r"(?i)((?:bearer|basic) )[a-z0-9+/._=-]{8,}",
-    // A kernel's arguments may have a config, or a URL that is a secret as a whole.
+    // A kernel command line may contain a config, or a URL that is itself a secret.
     r#"(?im)^([^"\n]*command line(?::| parameters) ).*"#,
     r#"(?i)((?:password|passwd|secret|token|credential|[_-]key)[a-z_-]*(?:=|\\?": ?\\?"))[^\s"\\]+"#,
 ];
