@@ -2,6 +2,7 @@
 //!
 //! Changes are made to a working copy of the record, under the lifecycle lock, and stored by `Record::set_network`.
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -131,20 +132,26 @@ impl Daemon {
         record.config.hostname = other.record().config.hostname.clone();
         container.record().set_network(record);
         let readonly = record.host.readonly_rootfs;
-        let files = self.network_owner(other);
+        let files = self.network_owner(other)?;
         Ok((joined_network(program.namespace("net")), file_mounts(&files.dir, readonly)))
     }
 
     /// Follows a chain of `--network container:` references, and returns the container that owns the network.
-    fn network_owner(&self, mut container: Arc<Container>) -> Arc<Container> {
-        // This loop assumes that the references do not form a cycle of several containers.
-        loop {
+    fn network_owner(&self, mut container: Arc<Container>) -> Result<Arc<Container>> {
+        // A reference to a container that did not exist yet remains a name, so a rename can create a cycle.
+        let mut visited = BTreeSet::new();
+        while visited.insert(container.id.clone()) {
             let next = container.record().host.network_of().and_then(|name| self.containers.find(name).ok());
             match next {
                 Some(next) if next.id != container.id => container = next,
-                _ => return container,
+                _ => return Ok(container),
             }
         }
+        Err(Error::conflict(format!(
+            "cannot join the network of container {}, whose `--network container:` references form a cycle: \
+             join the container that owns the network instead",
+            container.id
+        )))
     }
 
     /// Connects a starting container to all of its networks. Blocking.

@@ -124,3 +124,16 @@ fn a_sidecar_loses_the_interfaces_of_an_owner_that_ends() {
     engine.must("docker rm -f adopted");
     eventually("they are deleted", || equal!(engine.must(&count("adopted")), "0"));
 }
+
+#[test]
+fn sidecars_that_refer_to_each_other_are_refused() {
+    let Some(engine) = set_up(&["busybox", "nsenter"]) else { return };
+    engine.must(
+        "set -e; docker create --name side --network container:main busybox sleep 999
+        docker run -d --name main busybox sleep 999
+        docker start side
+        docker rename main former",
+    );
+    let error = engine.must("! timeout 30 docker run --name main --network container:side busybox true 2>&1");
+    assert!(error.contains("form a cycle"), "{error}");
+}
