@@ -114,6 +114,6 @@ fn a_clock_of_1970_keeps_no_client_out(here: &Workstation) -> Result<()> {
     ensure!(now >= built, "the clock shows {now}, the image was built at {built}");
     // However old the image is, the clock must be nearly right, because the machine's certificate was issued today.
     let right = SystemTime::now().duration_since(UNIX_EPOCH)?.as_secs();
-    ensure!(right - now < 2 * 3600, "the clock shows {now}, it is {right}");
+    ensure!(right.abs_diff(now) < 2 * 3600, "the clock shows {now}, it is {right}");
     Ok(())
 }
