@@ -153,10 +153,13 @@ impl State {
                 () = &mut deadline, if !is_settled => is_settled = true,
                 Some(change) = changes.recv() => {
                     is_settled = true;
-                    self.take(change).await;
-                    // Batch the changes, because Compose starts many containers at once.
+                    // Query the engine once for all queued changes, because Compose starts many containers at once.
+                    let mut needs_refresh = self.take(change).await;
                     while let Ok(change) = changes.try_recv() {
-                        self.take(change).await;
+                        needs_refresh |= self.take(change).await;
+                    }
+                    if needs_refresh {
+                        self.refresh().await;
                     }
                     self.update().await;
                     self.answer_claims();
@@ -189,30 +192,33 @@ impl State {
         timeout(REQUEST_TIMEOUT, stream.write_all(&serde_json::to_vec(&ports)?)).await?
     }
 
-    async fn take(&mut self, change: Change) {
+    /// Records a change, and returns whether the published ports must be queried again.
+    async fn take(&mut self, change: Change) -> bool {
         match change {
             Change::Connected(engine) => {
                 self.engine = Some(engine);
                 self.starting.clear();
                 self.claims.clear();
                 self.answers.abort_all();
-                self.refresh().await;
+                true
             }
             Change::Starting(id) => {
-                let Some(engine) = &self.engine else { return };
+                let Some(engine) = &self.engine else { return false };
                 // The container may be gone already.
                 let ports = engine.requested(&id).await.unwrap_or_default();
                 if !ports.is_empty() {
                     self.starting.insert(id, ports);
                 }
+                false
             }
             Change::Status(status) => {
                 self.listening = bindings_of_list(&status.listeners);
                 self.claims = status.claims;
+                false
             }
             Change::Other(id) => {
                 self.starting.remove(&id);
-                self.refresh().await;
+                true
             }
         }
     }

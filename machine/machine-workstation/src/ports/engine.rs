@@ -18,7 +18,7 @@ use tokio::sync::watch::Receiver;
 use tokio::time::timeout;
 
 /// The timeout for one answer of the engine.
-const LIMIT: Duration = Duration::from_secs(10);
+pub(super) const LIMIT: Duration = Duration::from_secs(10);
 /// The initial pause between attempts to reconnect to an engine.
 const FIRST_PAUSE: Duration = Duration::from_millis(200);
 const MAX_PAUSE: Duration = Duration::from_secs(5);

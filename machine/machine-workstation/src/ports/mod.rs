@@ -53,8 +53,11 @@ pub const NEEDS_ROOT: &str = "only root may open port";
 const SOCKET: &str = "ports.sock";
 /// The time allowed from the start of a companion until it answers.
 const START_LIMIT: Duration = Duration::from_secs(5);
-/// The timeout for a companion's response, which may have to wait for the engine.
-const ANSWER_LIMIT: Duration = Duration::from_secs(10);
+/// The timeout for a response that a command cannot do without. It must outlast the companion's own requests to a busy
+/// engine: those for the events that the companion is handling, and then those for the command.
+const ANSWER_LIMIT: Duration = engine::LIMIT.saturating_mul(6);
+/// The timeout for the companion of another machine, whose ports are ignored if it does not answer.
+const OTHER_MACHINE_LIMIT: Duration = Duration::from_secs(10);
 /// The timeout for a response that only adds detail to a command's output.
 const SHORT_TIMEOUT: Duration = Duration::from_millis(500);
 
@@ -218,7 +221,8 @@ pub fn known(machine: &Machine) -> Vec<ContainerPort> {
 pub(crate) fn of_other_machines(context: &Context, machine: &MachineName) -> Vec<Forward> {
     let names = context.store.names().unwrap_or_default();
     let others = names.iter().filter(|name| *name != machine).map(|name| context.store.machine(name));
-    let ports = others.flat_map(|dir| request_from(&dir, Request::Known, ANSWER_LIMIT).unwrap_or_default());
+    let ports =
+        others.flat_map(|dir| request_from(&dir, Request::Known, OTHER_MACHINE_LIMIT).unwrap_or_default());
     ports.map(|port| port.forward).collect()
 }
 
@@ -241,6 +245,11 @@ fn request_from(dir: &Path, request: Request, limit: Duration) -> io::Result<Vec
     stream.write_all(&serde_json::to_vec(&request)?)?;
     stream.shutdown(Shutdown::Write)?;
     let mut answer = Vec::new();
-    stream.read_to_end(&mut answer)?;
+    stream.read_to_end(&mut answer).map_err(|error| match error.kind() {
+        io::ErrorKind::WouldBlock => {
+            io::Error::new(io::ErrorKind::TimedOut, format!("no answer within {limit:?}"))
+        }
+        _ => error,
+    })?;
     Ok(serde_json::from_slice(&answer)?)
 }
