@@ -27,7 +27,7 @@ pub(crate) const CHECKED: &[&str] = &[
 const NEED_A_KERNEL: &[&str] = &[
     // qemu-user does not pass the `bpf` system call to the kernel.
     "bpf::tests::the_kernel_accepts",
-    // It makes up /proc/self/stat, with most fields zero.
+    // qemu-user emulates `/proc/self/stat`, with most fields set to zero.
     "tests::a_process_knows_itself",
 ];
 

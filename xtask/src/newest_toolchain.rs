@@ -54,7 +54,7 @@ pub(crate) fn build_image() -> Result<()> {
 fn compile(root: &Path) -> Result<Programs> {
     // With a copy of the dependencies, the other cargo needs neither this computer's cache nor its proxy settings.
     let mut vendor = cargo::cargo(["vendor", "--quiet", "--locked", "--respect-source-config"]);
-    // uucore finds the messages of the core utilities by the versioned names of their directories.
+    // uucore needs versioned directory names to find the messages of the core utilities.
     cargo::run(vendor.arg("--versioned-dirs").arg(root.join("vendor")))?;
 
     let profile = Profile::Quick.name();

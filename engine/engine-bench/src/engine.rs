@@ -68,7 +68,7 @@ impl Engine {
         let log = File::create(dir.join("log"))?;
         // Keep the state of running containers on a tmpfs, as it would be in `/run`.
         let script = format!("set -e; ip link set lo up; mount -t tmpfs exec \"$1/exec\"; cd /\n{script}");
-        // An unpacked dockerd has its own containerd, in the bin beside its sbin.
+        // An unpacked dockerd comes with its own containerd, in the `bin` directory next to its `sbin` directory.
         let beside = program.parent().filter(|parent| parent.ends_with("sbin"));
         let usual = std::env::var_os("PATH").unwrap_or_default();
         let own = beside.into_iter().flat_map(|sbin| [sbin.with_file_name("bin"), sbin.to_owned()]);

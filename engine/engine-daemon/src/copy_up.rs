@@ -30,7 +30,8 @@ impl Daemon {
         let top = rustix::fs::open(directory, flags, Mode::empty()).map_err(|e| wrong(e.into()))?;
         // Skip a subpath that does not exist. The error is reported when the container starts.
         let Some(volume_dir) = part_of(top, &mount.subpath) else { return Ok(false) };
-        // In any other directory, a fill that looks interrupted may be another engine's, and still under way.
+        // Recover from an interrupted copy only in a plain directory volume. Other volumes may be shared with another
+        // engine, whose copy may still be in progress.
         let is_ours =
             self.volumes.get(&mount.name).is_some_and(|volume| volume.backing() == Backing::Directory);
         if is_ours {

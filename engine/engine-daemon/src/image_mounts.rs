@@ -30,7 +30,7 @@ impl Daemon {
         for (number, mount) in mounts.enumerate() {
             // A mount inherited through `--volumes-from` already has its image ID.
             if mount.data.is_empty() {
-                // Not "not found": for that, clients would pull the container's own image.
+                // Report a bad request, because "not found" would make clients pull the container's own image.
                 let image = images.lookup(&mount.name).map_err(|error| Error::bad(error.report()))?;
                 mount.data = image.id.to_string();
             } else {

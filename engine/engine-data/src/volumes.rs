@@ -289,7 +289,8 @@ impl Volumes {
         let dir = self.root.join(name);
         // Remove `volume.json` first. Once it is gone, the engine's next start deletes any remaining files.
         let removed = fs::remove_file(dir.join("volume.json")).and_then(|()| {
-            // No volume can have this name, so containers need not wait for the table while the files are deleted.
+            // Move the directory to a name that no volume can have. The lock on the volume table can then be released,
+            // so that containers need not wait while the files are deleted.
             let aside = self.root.join(format!(".removed-{}", random::id()));
             if fs::rename(&dir, &aside).is_err() {
                 // The rename can fail on a full disk, so delete the directory in place.

@@ -185,7 +185,7 @@ pub(crate) fn prepare<'a>(
     }
     // Root may enter a directory that is closed to the user. On NFS it can be the reverse, so the user tries too.
     let is_in_cwd = program::enter_directory(root.as_fd(), &process.cwd).is_ok();
-    // Last, because the shim's descriptors count towards a limit on open files.
+    // Set the limits last, because the shim's descriptors count towards the limit on open files.
     warnings.extend(program::set_limits(&process.rlimits)?);
     report_prepared(socket, &warnings, terminal.map(|terminal| terminal.master))?;
     Ok(Ready { process, user, root, is_in_cwd })

@@ -320,7 +320,8 @@ async fn accept_unix(listener: UnixListener, api: Arc<InFlight>, limit: Limit) {
         // Logs and images are sent in large chunks, each of which would block on the default send buffer. Without the
         // privilege to enlarge the buffer, the default size still works.
         let _ = nix::sys::socket::setsockopt(&stream, SndBufForce, &SEND_ROOM);
-        // It takes a second descriptor, which must be in use before the next client is admitted.
+        // `requester` duplicates the descriptor. Call it outside the task, so that the duplicate is already open when
+        // the next client is admitted.
         let drained = crate::unread::requester(&stream);
         let api = api.clone();
         async move {

@@ -297,7 +297,7 @@ impl<M: UnitManager> Agent<M> {
         // Confined units must not run on a manager, but after a promotion the scheduler needs a moment to move them
         // away.
         assigned.retain(|_, it| !(is_manager && it.options.is_confined()));
-        // Nothing else is decided here: it is done each time that anything changes.
+        // This function runs on every change, so skip the eligibility check below if there are no global units.
         if desired.global.is_empty() {
             return assigned;
         }

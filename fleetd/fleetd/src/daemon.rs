@@ -134,7 +134,7 @@ async fn start_session(
         // This task does not wait for the check of the store's format, so that a manager can list its backups while the
         // store is down.
         session.agents.spawn(crate::backups::keep(api.clone()));
-        // Stops with the agents: a machine that leaves must not follow its own removal.
+        // The follower stops with the agents, so that a machine that leaves does not react to its own removal.
         session.agents.spawn(follower.run(node, role_changed));
     } else if let Some(identity) = renewal::identity_of(config) {
         session.spawn(renewal::keep(api.clone(), identity, renewed));

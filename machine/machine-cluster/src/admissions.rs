@@ -85,7 +85,8 @@ impl Admissions {
         }
         // The first base64 line of a PEM certificate contains the serial number, so it identifies the CA.
         let has_ca = |roots: &String| ca.lines().nth(1).is_some_and(|line| roots.contains(line));
-        // A rotation that was under way in the backup is left to finish again: nodes may have begun to follow it.
+        // If the backup was taken during a CA rotation and its roots include the current CA, let the rotation finish
+        // again, because nodes may have begun to follow it.
         let has_same_ca = restored.entries.get(ROOTS).map(has_ca);
         if has_same_ca != Some(true) {
             // Keep the current record and roots. If there is no current record, the managers write a new one.

@@ -22,7 +22,7 @@ pub fn cpu(arch: Arch, kvm: bool) -> &'static str {
         // ERMS advertises fast byte-wise string copies. The guest would use them to clear and copy every page, and QEMU
         // emulates them one byte at a time. FSRM must be off too: Linux 6.1 assumes that it implies ERMS, and hangs.
         Arch::Amd64 => "max,erms=off,fsrm=off",
-        // The models of real processors lack E0PD, so Linux isolates its page tables on them, which makes an emulated
+        // QEMU's models of real CPUs lack E0PD, so Linux enables page table isolation, which makes an emulated
         // system call 15 times slower. Pointer authentication and scalable vectors are slow to emulate too.
         _ => "max,pauth=off,sve=off,sme=off",
     }

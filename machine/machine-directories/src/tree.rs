@@ -274,7 +274,8 @@ impl Tree {
             node.watched = self.nodes.watch.add(&object.fd, Watcher::Node(id));
             // The directory may have changed before the watch began.
             let _ = object.refresh();
-            // A descriptor would keep the user from unmounting a filesystem inside the share.
+            // Keep the descriptor only if the directory is on the share's own filesystem. An open descriptor would
+            // prevent the user from unmounting another filesystem inside the share.
             let device = self.sources.get(&share).map(|source| source.last.stat.identity.device);
             if self.nodes.locators < self.max_locators && device == Some(object.stat.identity.device) {
                 node.locator = Some(Arc::clone(&object.fd));

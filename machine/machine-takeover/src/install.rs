@@ -28,7 +28,7 @@ pub(crate) fn is_under_way(shell: &Shell) -> Result<bool, DriverError> {
 pub(crate) fn install(shell: &Shell, record: &mut Record, session: &Session<'_>) -> Result<(), DriverError> {
     // Look for the disk only once, because it cannot be recognised after an earlier attempt has begun to write it.
     if !exists(shell, "disk")? {
-        // This begins the deadline again.
+        // Restart the watchdog's countdown.
         shell.run("echo >/dev/watchdog0")?;
         step(session, "our system answers");
         let path = find_disk(shell, record)?;

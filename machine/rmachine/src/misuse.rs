@@ -38,7 +38,7 @@ pub(crate) fn report(mut error: clap::Error, command: &mut clap::Command) -> Exi
         // For a missing argument, docker-machine prints its help before the message. For the other errors, it prints
         // only the message.
         (ErrorKind::MissingRequiredArgument, Some(sentence)) => {
-            // That of `create` has the flags of the selected driver.
+            // For `create`, print the full help, which includes the flags of the selected driver.
             let create = if sentence == NO_NAME { command.find_subcommand_mut("create") } else { None };
             let help = create.map_or_else(|| usage(error), |create| create.render_help().to_string());
             eprintln!("{}\n\n{sentence}", help.trim_end());

@@ -33,7 +33,8 @@ pub(crate) fn bring_up(
     if certificate::lacks_names(machine) {
         // The machine's address was not known when its first certificate was issued.
         report_step(observer, "giving it a certificate for its address");
-        // Where no provider reports the address, the machine's own fleetd renews its certificate as a member.
+        // If the machine has moved and no provider reports its address, its own fleetd renews the member certificate,
+        // and there is no need to force a renewal here.
         let is_followed = address::stored(machine).is_some() && address::has_moved(machine);
         keys::renew(context, machine, !is_followed)?;
         if machine.record.is_complete() {

@@ -233,7 +233,8 @@ fn route(route: &Value, everywhere: &str) -> Option<String> {
     let mut file = format!("\n[Route]\nDestination={destination}\n");
     // A working gateway must be on the link, even if the server's own address is a /32.
     file.extend(route["gateway"].as_str().map(|gateway| format!("Gateway={gateway}\nGatewayOnLink=yes\n")));
-    // `ip` leaves out a metric of 0, while our default would rank the route behind the leases of other cards.
+    // `ip` omits a metric of 0. Write it explicitly, because our default metric would rank the route behind the DHCP
+    // routes of other network cards.
     file += &format!("Metric={}\n", route["metric"].as_u64().unwrap_or(0));
     file += &line("PreferredSource", &route["prefsrc"]);
     Some(file + &line("MTUBytes", &route["metrics"][0]["mtu"]))

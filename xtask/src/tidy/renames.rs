@@ -54,7 +54,7 @@ const ALLOWED: &[&str] = &[
     "machine/machine-directories/src/session/names.rs",
     // Syncs several files at once.
     "engine/engine-data/src/durable.rs",
-    // Uses descriptors, so that no link leads out of the root.
+    // Renames relative to directory descriptors, so that no symbolic link can lead out of the root.
     "hostos/config/hostos-provision/src/root.rs",
     // Build tools.
     "images/src/",

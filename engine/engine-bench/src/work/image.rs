@@ -68,7 +68,7 @@ fn push(engine: &Engine, name: &str) -> Result<()> {
 fn forget(engine: &Engine, name: &str) {
     // The image does not exist in the first round.
     let _ = engine.client().call("DELETE", &format!("/images/{name}:latest?force=1"), Body::Nothing);
-    // Ours deletes the files in the background.
+    // Our engine deletes the image's files in the background.
     std::thread::sleep(std::time::Duration::from_millis(500));
     nix::unistd::sync();
 }

@@ -31,7 +31,7 @@ pub(crate) async fn exec_sync(cri: &Arc<Cri>, request: ExecSyncRequest) -> Resul
     }
     // The command may have just exited by itself.
     let _ = program.signal(Some(&id), engine_core::signal::KILL).await;
-    // If only a child in the background was left, the command's own result stands.
+    // If the command had already exited and only a background child was still running, return the command's result.
     if let Ok(Ok(response)) = timeout(KILL_TIMEOUT, collecting).await
         && response.exit_code != 128 + engine_core::signal::KILL
     {

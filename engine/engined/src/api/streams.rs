@@ -78,7 +78,7 @@ pub(super) async fn attach(d: &Arc<Daemon>, call: &mut Call<'_>, id: &str) -> Ap
     match attach_plain(d, call, id).await {
         // dockerd reports these errors after hijacking the connection, so they are plain text.
         Err(ApiError::Status(status, message)) if !call.ex.answered() => {
-            // Docker's client shows the text only of a connection that ends.
+            // Close the connection after the reply, because Docker's client shows the message only then.
             call.ex.last = true;
             Ok(call.ex.reply(status, RAW, format!("{message}\r\n").as_bytes()).await?)
         }

@@ -29,7 +29,7 @@ pub(super) async fn body_pipe(call: &mut Call<'_>) -> Result<engine_image::pipe:
                 Ok(n) if sender.send(bytes::Bytes::copy_from_slice(&buffer[..n])).await => {}
                 // The reader is gone. Discard the rest of the body, so that the client gets its response.
                 Ok(_) => {
-                    // The connection may break meanwhile.
+                    // Ignore errors, because the connection may break while the body is discarded.
                     let _ = tokio::io::copy(&mut body, &mut tokio::io::sink()).await;
                     return;
                 }

@@ -115,7 +115,7 @@ fn named_sockets_are_served_and_both_ends_are_reported() {
     let socket = UnixListener::bind(&path).expect("it is ours");
     // Clients may come before the engine.
     let early = UnixStream::connect(&path).expect("it listens");
-    // As Docker's own unit starts dockerd.
+    // These are the flags with which Docker's own unit starts dockerd.
     let mut service = start(socket.into(), &["--host=fd://", "--containerd=/run/containerd/containerd.sock"]);
     assert!(ping(early).ends_with("OK"));
     assert_eq!(service.report(), "READY=1");

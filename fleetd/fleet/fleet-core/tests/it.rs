@@ -147,7 +147,7 @@ fn play(cluster: &mut Cluster, event: &Event) {
         Event::Lose(m) => cluster.remove_machine(&format!("m{m}").as_str().into()),
         // u0 is the peer that other units follow. It gets no placement options, so that it never follows itself.
         Event::Unit(0, _) => cluster.set_unit(spec("u0.service", "", TargetState::Launched)),
-        // A unit must not conflict with the peer that it follows.
+        // Each unit gets at most one placement option, so it never declares a conflict with the peer that it follows.
         Event::Unit(u, kind) => cluster.set_unit(spec(&unit(u), section_of(*kind), TargetState::Launched)),
         Event::Inactive(u) => {
             if let Some(known) = cluster.unit(&name(&unit(u))).cloned() {

@@ -291,7 +291,7 @@ async fn stops_everywhere(client: &Client, name: &str) -> bool {
         let mut late = match client.why(name).await {
             // The original fleetd has no reports.
             Err(fleet_client::Error::Api { code: 404, .. }) => Vec::new(),
-            // The caller must still start the unit.
+            // Print the error instead of returning it, because the caller must still start the unit.
             Err(error) => {
                 eprintln!("error: could not check that {name} has stopped: {error}");
                 return false;

@@ -57,7 +57,7 @@ impl Api {
         }
         // A name with a digest has only one build.
         if let Some(prefix) = swarm_store::keys::builds_of(&build.image) {
-            // The store refuses a worker, and the client then tries the next machine.
+            // On a worker, the store rejects this write, and the client then tries the next machine.
             let key = format!("{prefix}{}", build.architecture);
             self.registry.client().put(key, build.id).await.map_err(RegistryError::Store)?;
         }

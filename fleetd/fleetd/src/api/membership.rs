@@ -142,7 +142,8 @@ impl Api {
         // Reset the role in case the machine was promoted. An invitation travels unencrypted, so it must not grant the
         // promoted role.
         self.reset_role(id).await?;
-        // Used up before the certificate leaves this machine: of two that show it, one gets in.
+        // Consume the invitation before issuing the certificate. If two machines present the same invitation, only one
+        // is admitted.
         if !self.registry.use_invitation(secret, revision).await? {
             return Err(api_error(StatusCode::FORBIDDEN, &TokenRefusal::Unknown.to_string()));
         }

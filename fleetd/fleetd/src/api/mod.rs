@@ -318,7 +318,7 @@ impl Api {
             CertificateRole::Admin => Ok(()),
             // The router skips these slashes, so the rules below would judge another path.
             _ if inside.starts_with("//") => Err("the path has a doubled slash".into()),
-            // A token is worth more than a look.
+            // A join token lets its holder join the cluster, so read access is not enough to see it.
             _ if inside.starts_with("/join/tokens") => {
                 Err("only an administrator's certificate shows join tokens".into())
             }

@@ -137,7 +137,7 @@ fn raise_connection_limit() {
     let current = std::fs::read_to_string(SETTING).ok().and_then(|text| text.trim().parse().ok());
     // 0 is no limit.
     if current.is_some_and(|current| (1..desired).contains(&current)) {
-        // In a container it is read-only, and the host's to choose.
+        // Ignore errors: in a container the setting is read-only, and the host chooses the limit.
         let _ = std::fs::write(SETTING, desired.to_string());
     }
 }

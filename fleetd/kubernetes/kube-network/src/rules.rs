@@ -163,7 +163,7 @@ impl Chains<'_> {
         match targets.last() {
             // Other nodes have endpoints. A load balancer takes silence as a reason to try them.
             None => returning.push(vec![Drop]),
-            // For when the sets are full.
+            // Fall back to the last endpoint when the affinity sets are full.
             Some(last) if port.affinity.is_some() => returning.push(redirect(Vec::new(), last)),
             Some(_) => {}
         }

@@ -112,7 +112,7 @@ fn mount_device() -> io::Result<()> {
     mount(Some(TAG), ROOT, Some("virtiofs"), FLAGS, NONE)?;
     // Otherwise a mount inside one bind would appear in the root, and in other binds.
     mount(NONE, ROOT, NONE, MsFlags::MS_PRIVATE, NONE)?;
-    // This waits for FUSE's INIT, which would reset the read-ahead.
+    // Reading the metadata waits for FUSE's INIT to finish. INIT would reset a read-ahead that was set earlier.
     let device = fs::metadata(ROOT)?.dev();
     let setting = format!("/sys/class/bdi/{}:{}/read_ahead_kb", major(device), minor(device));
     if let Err(error) = fs::write(&setting, READ_AHEAD_KB) {

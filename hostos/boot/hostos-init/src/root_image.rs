@@ -126,7 +126,7 @@ fn fill(file: &mut File, buffer: &mut [u8]) -> io::Result<usize> {
     // Prefetch the range. Stage 1 disables read-ahead on the loop device, so the kernel would otherwise read one page
     // at a time.
     if let (Ok(from), Ok(length)) = (file.stream_position()?.try_into(), buffer.len().try_into()) {
-        // Only slower without.
+        // If the prefetch fails, the read is merely slower.
         let _ = posix_fadvise(&*file, from, length, PosixFadviseAdvice::POSIX_FADV_WILLNEED);
     }
     let mut filled = 0;

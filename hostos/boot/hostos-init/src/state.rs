@@ -128,7 +128,7 @@ fn prepare_var() -> io::Result<()> {
     chown("/var/log/journal", Some(0), Some(JOURNAL))?;
     // Set the mode again, in case changing the owner cleared the setgid bit.
     fs::set_permissions("/var/log/journal", fs::Permissions::from_mode(0o2750))?;
-    // The account that the image brings along finds its home made.
+    // Create the home directory of `core`, the account that is built into the image.
     let home = Path::new("/var/home/core");
     if !home.exists() {
         fs::create_dir(home)?;

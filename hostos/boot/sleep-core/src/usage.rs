@@ -17,7 +17,7 @@ pub fn is_work(group: &str, processes: impl FnOnce() -> usize) -> bool {
         "hostos-update.service" | "ssh-agent-relay.service" => false,
         // Any process other than the server belongs to a session.
         "sshd.service" | "sudo.service" => processes() > 1,
-        // A shell stays on the console after its user has left.
+        // A getty does not count as work, because a shell stays on the console after its user has left.
         _ => !group.contains("getty@"),
     }
 }

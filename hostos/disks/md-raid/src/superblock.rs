@@ -64,7 +64,7 @@ impl Superblock {
             4 => (0, 0, CHUNK),
             // The "near" layout, with two copies.
             10 => (0, 0x102, CHUNK),
-            // Left-symmetric.
+            // The "left-symmetric" parity layout.
             _ => (0, 2, CHUNK),
         };
         let used = if self.level > 0 { sizes.iter().copied().min().unwrap_or_default() } else { 0 };

@@ -115,7 +115,8 @@ impl<H: Host> Units<H> {
         let stops = |kind: JobKind| matches!(kind, JobKind::Stop | JobKind::Restart);
         // Stop jobs run before start jobs, and units stop in the reverse of their start order.
         let waits_for_earlier = |other| kind_of(other).is_some_and(|_| !stops(job.kind));
-        // An automatic restart replaces the running stop of a sidekick that it wants by a start; it still waits for it.
+        // An automatic restart also starts the units that the service wants. If a wanted unit is still stopping, its
+        // stop job is replaced by a start job, but the restart must still wait until that unit has stopped.
         let restarts =
             matches!(&unit.detail, Detail::Service(service) if service.state == ServiceState::AutoRestart);
         let is_stopping = |other| restarts && self.unit(other).active == ActiveState::Deactivating;

@@ -178,7 +178,7 @@ fn bios_loader(release: &Release) -> Result<(Vec<u8>, Vec<u8>), DiskError> {
     put(&mut boot_code, 0x5c, &first_sector.to_le_bytes());
     // Enables the check for a BIOS that passes the wrong drive number.
     put(&mut boot_code, 0x66, &[0x90, 0x90]);
-    // The core's first sector loads the rest of it.
+    // The core's first sector loads the remaining sectors, so it needs their position.
     put(&mut core, 0x1f4, &(first_sector + 1).to_le_bytes());
     Ok((boot_code, core))
 }

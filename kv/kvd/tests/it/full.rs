@@ -186,7 +186,7 @@ fn members_with_full_disks_stay_up_and_recover() {
 
         // When the members with free space are not a quorum, the remaining space is reserved for deletions.
         eventually("the third refuses too, and knows why", TIMEOUT, || {
-            // They cut their logs first, which makes room once.
+            // Fill the disks on every attempt, because the members first free some space by truncating their logs.
             for at in [full, second] {
                 fill(&layouts[at].data);
             }

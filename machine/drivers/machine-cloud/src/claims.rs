@@ -28,7 +28,8 @@ pub fn id(name: &str) -> Uuid {
 pub fn owner(machine: &MachineDir, id: Uuid) -> Result<Owner, DriverError> {
     // The claim file records the original store, because a leftover machine is moved to a separate store.
     let claimed_in = |dir: &Path| fs::read_to_string(file(dir, id)).ok()?.parse().ok();
-    // Another workstation may have created the resources, for a cluster that the two share.
+    // Fall back to the store named in another machine's claim. If two workstations share a cluster, the other
+    // workstation may have created the resources.
     let by_another_machine = || {
         let store = Store::at(&machine.store).ok()?;
         store.names().ok()?.iter().find_map(|name| claimed_in(&store.machine(name)))

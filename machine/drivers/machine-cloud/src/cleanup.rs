@@ -86,7 +86,8 @@ pub fn remove_listed(
         let mut resources = find()?;
         // Never rely on the provider's filter alone.
         resources.retain(|resource| resource.machine == machine.id);
-        // A server that is not listed yet would block the deletion of what it uses.
+        // Wait until recently requested resources are listed. A server that is not listed yet would block the deletion
+        // of the resources that it uses.
         if recent.iter().any(|kind| resources.iter().all(|resource| resource.kind != *kind)) {
             return Ok(None);
         }

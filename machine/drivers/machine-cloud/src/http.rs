@@ -254,7 +254,7 @@ fn client(endpoint: &str, trust: ServerCheck) -> reqwest::Result<reqwest::Client
         .redirect(reqwest::redirect::Policy::none())
         // An idle connection that the server closed would look like a lost response.
         .pool_max_idle_per_host(0);
-    // A proxy would see the credentials in plain HTTP.
+    // Use no proxy for plain HTTP, because the proxy would see the credentials.
     let may_use_proxy = Url::parse(endpoint).is_ok_and(|url| url.scheme() == "https" && !is_loopback(&url));
     if may_use_proxy { builder.build() } else { builder.no_proxy().build() }
 }

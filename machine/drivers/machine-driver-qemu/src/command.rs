@@ -20,7 +20,7 @@ use crate::{boot, directories, files, kernel_arguments};
 const FRUGAL: [&str; 3] = [
     // A large machine would fill 64 MiB with bounce buffers, which none of its devices needs.
     "swiotlb=noforce",
-    // Two wake-ups a second. PID 1 compacts memory when there is a reason.
+    // Proactive compaction wakes the machine twice a second. Instead, PID 1 compacts memory when needed.
     "sysctl.vm.compaction_proactiveness=0",
     // The lockup detector wakes each CPU every four seconds, and mostly detects a busy workstation.
     "nowatchdog",
@@ -194,7 +194,8 @@ fn control(args: &mut Arguments, accel: &Verdict, transport: Transport) {
     // Under emulation, ioeventfd would make QEMU's main loop poll the descriptors of all 64 queues whenever a timer
     // fires. That polling is a third of an idle machine's load.
     let events = if accel.kvm { "" } else { ",ioeventfd=off" };
-    // Linux allocates the queues of every possible port, and only shares over serial ports need many.
+    // Linux allocates queues for every possible port. Many ports are needed only if directories are shared over serial
+    // ports.
     let ports = if transport == Transport::Virtiofs { ",max_ports=4" } else { "" };
     args.pair("-device", format!("virtio-serial-pci{events}{ports}"));
     args.pair("-device", format!("virtserialport,chardev=report,name={PORT_NAME}"));

@@ -127,7 +127,7 @@ struct Listeners {
 async fn serve(store: &Store) -> io::Result<()> {
     // A socket's path must be short.
     std::env::set_current_dir(store.root().join(DIRECTORY))?;
-    // Only a killed relay leaves one behind.
+    // Remove a stale socket file, which exists only if an earlier relay was killed.
     let _ = fs::remove_file(SOCKET);
     let listener = UnixListener::bind(SOCKET)?;
     let mut machines: BTreeMap<MachineName, Listeners> = BTreeMap::new();

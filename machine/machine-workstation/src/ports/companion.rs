@@ -168,7 +168,7 @@ impl State {
                 Ok((stream, _)) = listener.accept(), if is_settled => {
                     // If a check is already pending, that check will see the change too.
                     let _ = check_agent.try_send(());
-                    // The command may be gone; then the answer is not needed.
+                    // Ignore errors: the command that sent the request may have exited, and then needs no answer.
                     let _ = self.answer(stream).await;
                 }
             }

@@ -159,7 +159,7 @@ fn inherited_inode(path: &Path) -> Option<u64> {
 fn bind(path: &Path) -> io::Result<(UnixListener, u64)> {
     // The temporary name is no longer than the final name, which is known to fit in a socket address.
     let draft = path.with_file_name(format!(".{}.s", std::process::id()));
-    // Usually there is none. If one stays, binding reports it.
+    // Remove any stale file with the temporary name. If the file cannot be removed, `bind` reports an error.
     let _ = fs::remove_file(&draft);
     let listener = UnixListener::bind(&draft)?;
     fs::set_permissions(&draft, fs::Permissions::from_mode(0o600))?;

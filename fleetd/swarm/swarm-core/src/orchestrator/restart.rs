@@ -25,7 +25,7 @@ pub(super) fn replace_ended(
         }
         // During a start-first update the older task has its successor already.
         let is_newest = !tasks[index + 1..].iter().any(|task| task.is_live());
-        // A node that is stopped shuts its tasks down unasked.
+        // A node that is being stopped shuts its tasks down without a request from the orchestrator.
         let went_with_node = state == TaskState::Shutdown;
         let is_global = matches!(task.slot, Slot::Machine(_));
         if is_global && pass.mismatches.contains(task) {

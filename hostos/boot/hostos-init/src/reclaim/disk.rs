@@ -118,7 +118,7 @@ mod tests {
         assert_eq!(trims(&[(0, 300), (0, 300), (0, 300)]), [1]);
         // Written and removed between two checks.
         assert_eq!(trims(&[(200, 500), (200, 500), (200, 500)]), [1]);
-        // A little at a time.
+        // Small amounts of freed space add up to a trim.
         assert_eq!(trims(&[(0, 490), (0, 480), (0, 480), (0, 480)]), [2]);
     }
 }

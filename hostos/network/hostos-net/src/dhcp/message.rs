@@ -381,7 +381,7 @@ mod tests {
         assert_eq!(both.routes, [metadata, route([172, 16, 0, 0], 12, [0, 0, 0, 0])]);
         // Classless routes override the router option, even if they include no default route.
         assert_eq!(lease(&[router, (option::CLASSLESS_ROUTES, &[8, 10, 10, 0, 2, 1])]).router, None);
-        // What does not add up is not a list of routes.
+        // A malformed list of routes (here with a prefix length of 33) is ignored, so the router option applies.
         let broken = lease(&[router, (option::CLASSLESS_ROUTES, &[33, 10, 10, 0, 2, 1])]);
         assert_eq!((broken.router, broken.routes), (Some(Ipv4Addr::new(10, 0, 2, 2)), vec![]));
         let old = lease(&[router, (option::STATIC_ROUTES, &[192, 0, 2, 0, 10, 0, 2, 9])]);

@@ -29,7 +29,7 @@ pub(super) async fn prepare(
     // Accept more specific routes (RFC 4191). Without this setting, the kernel takes only the default route from a
     // router.
     set_parameter("ipv6", &link.name, "accept_ra_rt_info_max_plen", "128");
-    // A port was shaped before it became one.
+    // A port of a bond or bridge got its MAC address and MTU before it joined its controller.
     if plan.controller.is_none() && (file.mac.is_some() || file.mtu.is_some()) {
         links.reshape(&links.device(link).await?.link, file.mac.as_deref(), file.mtu).await?;
     }

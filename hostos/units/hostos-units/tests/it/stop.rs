@@ -13,7 +13,7 @@ fn a_unit_that_states_its_time_gets_it_and_the_others_do_not() {
     let saved = cgroup.path().join("saved");
     // A shell that has not set its trap yet would end at once.
     let traps = ["database", "stuck"].map(|name| cgroup.path().join(format!("{name}-traps")));
-    // It is to stop after the database, which takes three times as long as the others have.
+    // `log.service` must stop after the database, which takes 3 s to stop. `--stop-within` gives the other units 1 s.
     world.write_unit("log.service", "[Service]\nExecStart=/bin/sleep 1000\n");
     world.write_unit(
         "database.service",

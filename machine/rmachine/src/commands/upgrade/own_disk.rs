@@ -73,7 +73,8 @@ fn upload(job: &Job<'_>) -> Result<(), Failure> {
     };
     // Each request of the copy has its own timeout.
     runtime()?.block_on(copy).inspect_err(|_| {
-        // The disk may be full; if the connection is lost instead, the next upload removes it.
+        // Remove the partial upload, because the disk may be full. If the connection was lost, this command fails too,
+        // and the next upload removes the files.
         let _ = run_as_root(&job.machine, &format!("rm -rf {UPLOAD}"));
     })
 }

@@ -232,7 +232,8 @@ fn set_rules(old: Option<&Topology>, new: &Topology) -> Result<(), NetError> {
     // A segment outside the tracked window would skip the translation and be answered with a reset. The
     // setting exists only once the rules have loaded connection tracking.
     let _ = set_sysctl("/proc/sys/net/netfilter/nf_conntrack_tcp_be_liberal", "1");
-    // A UDP client that keeps sending would stay with a backend that is gone, or with none.
+    // Forget the UDP flows that do not lead to a current backend. Otherwise a client that keeps sending would never be
+    // balanced again.
     let backends: BTreeSet<IpAddr> =
         new.services.iter().flat_map(|s| &s.backends).map(|&a| a.into()).collect();
     if let Err(error) = conntrack::forget(false, |flow| !backends.contains(&flow.server.ip())) {

@@ -116,7 +116,7 @@ impl<'a> Holder<'a> {
             let is_admitted = match line.split_once(' ').unwrap() {
                 // etcd's v2 API also returns 403 for "Not a file".
                 ("403", _) if body.contains(r#""errorCode":102"#) => Some(true),
-                // Kubernetes has got the request, and judged this name.
+                // If the rejection names our user, the request was admitted and Kubernetes itself rejected it.
                 ("401" | "403", _) => Some(body.contains("rmachine:user:")),
                 ("000", "28") if STREAMS.contains(pattern) => Some(true),
                 ("000", code) => ENDED.contains(&code).then_some(false),
