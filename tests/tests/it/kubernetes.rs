@@ -78,8 +78,7 @@ fn one_machine_runs_an_image_that_was_just_built() -> Result<()> {
 fn three_machines_run_everyday_workloads_and_survive_a_loss_and_a_restart() -> Result<()> {
     let here = workstation()?;
     // Three emulated control planes would leave two cores no time for the steps. `moto::kubernetes` loses one of three.
-    // With the default of two CPUs each, six emulated CPUs would compete for those cores, and starve the API server.
-    here.sh(&format!("{CREATE} --cluster k --kubernetes {} --managers 1 --cpus 1 a b c", programs(&here)?))?;
+    here.sh(&format!("{CREATE} --cluster k --kubernetes {} --managers 1 a b c", programs(&here)?))?;
     succeeds(&here, "rmachine ssh a sudo etcdctl member list | wc -l", "1\n")?;
     let story = story(&here, "a b c")?;
     if story.run(&["nodes"], 1) {
