@@ -134,6 +134,7 @@ fn sidecars_that_refer_to_each_other_are_refused() {
         docker start side
         docker rename main former",
     );
-    let error = engine.must("! timeout 30 docker run --name main --network container:side busybox true 2>&1");
+    let error =
+        engine.must("! timeout -s KILL 30 docker run --name main --network container:side busybox true 2>&1");
     assert!(error.contains("form a cycle"), "{error}");
 }
