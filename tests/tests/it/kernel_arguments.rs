@@ -1,7 +1,7 @@
 //! Tests that a config's kernel arguments cause at most one restart. If the restart does not apply the arguments, the
 //! machine must report a clear error.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
 use serde_json::json;
@@ -27,6 +27,25 @@ fn a_machine_starts_again_once_with_the_arguments_that_its_config_wants() -> Res
     ensure!(restarts <= 1, "{stages}");
     here.rmachine(&["restart", "worker1"])?;
     ensure!(line()?.contains(WANTED), "after a restart: {}", line()?);
+    Ok(())
+}
+
+#[test]
+fn an_emulated_machine_is_told_the_frequency_of_its_clock() -> Result<()> {
+    let here = Workstation::new()?;
+    here.rmachine(&["create", "--qemu-accel=tcg", "a"])?;
+    let line = here.rmachine(&["ssh", "a", "cat /proc/cmdline"])?;
+    ensure!(line.contains(" tsc_early_khz=") == cfg!(target_arch = "x86_64"), "{line}");
+
+    let uptime =
+        || -> Result<f64> { Ok(here.rmachine(&["ssh", "a", "cut -d' ' -f1 /proc/uptime"])?.trim().parse()?) };
+    let pause = Duration::from_secs(10);
+    let start = Instant::now();
+    let before = uptime()?;
+    std::thread::sleep(pause);
+    let counted = uptime()? - before;
+    let possible = pause.as_secs_f64()..=start.elapsed().as_secs_f64();
+    ensure!(possible.contains(&counted), "the machine counted {counted} s instead of {possible:?}");
     Ok(())
 }
 

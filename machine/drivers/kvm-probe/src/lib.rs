@@ -6,12 +6,15 @@
 //!
 //! On arm64 the probe only creates a virtual machine. If a guest later produces no output, the driver falls back to
 //! emulation.
+//!
+//! KVM tells a guest the frequency of its clock, but the emulator does not, so [`tsc_khz`] measures it.
 
 #![allow(unsafe_code, reason = "KVM is ioctls and shared memory")]
 
 #[cfg(not(target_arch = "x86_64"))]
 mod aarch64;
 mod device;
+mod tsc;
 #[cfg(target_arch = "x86_64")]
 mod x86;
 
@@ -19,6 +22,8 @@ use std::path::Path;
 use std::sync::mpsc;
 use std::thread;
 use std::time::Duration;
+
+pub use tsc::tsc_khz;
 
 /// The CPU time that the loop may take. Hardware needs about a millisecond; a CPU that is emulated in software was
 /// measured at 300 ms.

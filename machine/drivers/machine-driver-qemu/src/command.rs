@@ -141,13 +141,20 @@ fn kernel(
     let initramfs =
         if has_root_drive(image) { image.dir.join(DISK_INITRAMFS_FILE) } else { image.initramfs() };
     args.pair("-initrd", from_machine(machine, &initramfs));
-    let line = command_line(&image.manifest.cmdline, &config.cmdline, options.arch, accel);
+    let line =
+        command_line(&image.manifest.cmdline, &config.cmdline, options.arch, accel, kvm_probe::tsc_khz);
     let line = directories::announce(kernel_arguments::apply(line, config), transport, &options.directories);
     args.pair("-append", line);
 }
 
 /// Builds the kernel command line: the release's arguments, those that every machine needs, then the user's.
-fn command_line(release: &str, user: &str, arch: Arch, accel: &Verdict) -> String {
+fn command_line(
+    release: &str,
+    user: &str,
+    arch: Arch,
+    accel: &Verdict,
+    measure_tsc_khz: fn() -> Option<u32>,
+) -> String {
     let mut line = release.trim().to_owned();
     let mut need = |key: &str, word: &str| {
         let given = |words: &str| words.split_whitespace().any(|word| word.starts_with(key));
@@ -165,6 +172,11 @@ fn command_line(release: &str, user: &str, arch: Arch, accel: &Verdict) -> Strin
         // device, and each clock read would cost a system call and QEMU's global lock. Linux would also compare the TSC
         // with that device twice a second.
         need("tsc=", "tsc=reliable");
+        // Linux would otherwise measure the TSC's frequency at boot. If a busy workstation preempts QEMU during that
+        // measurement, the result is too low, and the machine's clock runs many times too fast until the next boot.
+        if let Some(khz) = measure_tsc_khz() {
+            need("tsc_early_khz=", &format!("tsc_early_khz={khz}"));
+        }
     }
     for word in FRUGAL {
         need(word.split_inclusive('=').next().unwrap_or(word), word);
@@ -319,17 +331,25 @@ mod tests {
     fn the_kernel_gets_what_it_needs_once() {
         let tcg = Verdict { kvm: false, reason: String::new() };
         let kvm = Verdict { kvm: true, reason: String::new() };
+        let khz = || Some(2_000_000);
         let frugal = FRUGAL.join(" ");
         assert_eq!(
-            command_line("console=ttyS0 quiet", "", Arch::Amd64, &tcg),
-            format!("console=ttyS0 quiet panic=-1 no_timer_check tsc=reliable {frugal}")
+            command_line("console=ttyS0 quiet", "", Arch::Amd64, &tcg, khz),
+            format!(
+                "console=ttyS0 quiet panic=-1 no_timer_check tsc=reliable tsc_early_khz=2000000 {frugal}"
+            )
         );
         assert_eq!(
-            command_line("panic=5", "debug console=tty0", Arch::Amd64, &kvm),
+            command_line("panic=5", "debug console=tty0", Arch::Amd64, &kvm, khz),
             format!("panic=5 {frugal} debug console=tty0")
         );
-        assert!(!command_line("", "swiotlb=force", Arch::Amd64, &kvm).contains("noforce"));
-        assert_eq!(command_line("", "", Arch::Arm64, &tcg), format!("console=ttyAMA0 panic=-1 {frugal}"));
+        assert!(!command_line("", "swiotlb=force", Arch::Amd64, &kvm, khz).contains("noforce"));
+        assert!(!command_line("", "tsc_early_khz=1000", Arch::Amd64, &tcg, khz).contains("2000000"));
+        assert!(!command_line("", "", Arch::Amd64, &tcg, || None).contains("tsc_early_khz"));
+        assert_eq!(
+            command_line("", "", Arch::Arm64, &tcg, khz),
+            format!("console=ttyAMA0 panic=-1 {frugal}")
+        );
     }
 
     #[test]
