@@ -44,6 +44,17 @@ pub fn find(context: &Context, name: &MachineName) -> Result<Option<Cluster>, Fa
     })
 }
 
+/// Fails if a cluster's former CAs remain without its record, as they do after a logout. This keeps a repeated
+/// `cluster rm` from deleting keys that older backups need.
+pub fn reject_logged_out(context: &Context, name: &MachineName) -> Result<(), Failure> {
+    let former_cas = context.store.cluster(name).join(crate::keyring::FORMER);
+    if machine_store::is_there(&file(context, name))? || !machine_store::is_there(&former_cas)? {
+        return Ok(());
+    }
+    Err(Failure::new(format!("only the former CAs of cluster `{name}` are left on this workstation"))
+        .hint(format!("if you no longer need its older backups, delete {}", former_cas.display())))
+}
+
 /// Fails if a newer release wrote the cluster's record, whose other fields may then differ.
 pub fn reject_newer(context: &Context, name: &MachineName) -> Result<(), Failure> {
     let bytes = std::fs::read(file(context, name)).unwrap_or_default();

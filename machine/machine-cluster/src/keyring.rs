@@ -16,7 +16,7 @@ use crate::{authority, keys};
 
 /// The subdirectory of a cluster's directory for former CAs. It has one file for each former CA, with its certificate
 /// and its key.
-const FORMER: &str = "former-cas";
+pub(crate) const FORMER: &str = "former-cas";
 const CERTIFICATE_END: &str = "-----END CERTIFICATE-----";
 
 /// The current CA of a cluster, and its former CAs.

@@ -323,8 +323,11 @@ fn remove(context: &Context, args: &Remove) -> Result<ExitCode, Failure> {
         cluster::machines(context, name)?.into_iter().map(|machine| machine.record.name).collect();
     machines.extend(detached::machines(context, name)?);
     let dir = context.store.cluster(name);
-    if machines.is_empty() && !machine_store::is_there(&dir)? {
-        cluster::load(context, name)?;
+    if machines.is_empty() {
+        if !machine_store::is_there(&dir)? {
+            cluster::load(context, name)?;
+        }
+        cluster::reject_logged_out(context, name)?;
     }
     if !machines.is_empty() && !args.force {
         let names: Vec<&str> = machines.iter().map(MachineName::as_str).collect();

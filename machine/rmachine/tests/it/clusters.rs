@@ -205,6 +205,23 @@ fn answer(members: &Members, own: u64, request: &Request) -> (u16, String) {
 }
 
 #[test]
+fn cluster_rm_keeps_the_former_cas_that_a_logout_left() {
+    let here = Workstation::new();
+    let former_cas = here.store().join("clusters/demo/former-cas");
+    std::fs::create_dir_all(&former_cas).unwrap();
+    std::fs::write(former_cas.join("old.pem"), "key").unwrap();
+
+    for words in [&["cluster", "rm", "demo"][..], &["cluster", "rm", "-f", "demo"]] {
+        let refused = here.run(words);
+        assert!(refused.err.contains("only the former CAs"), "{}", refused.err);
+        assert_eq!(read(&former_cas.join("old.pem")), "key");
+    }
+
+    std::fs::remove_dir_all(former_cas).unwrap();
+    here.ok(&["cluster", "rm", "demo"]);
+}
+
+#[test]
 fn a_failed_create_keeps_the_former_cas_of_an_earlier_cluster_with_that_name() {
     let here = Workstation::new();
     let directory = here.store().join("clusters/demo");
