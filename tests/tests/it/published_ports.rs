@@ -63,9 +63,9 @@ fn what_containers_publish_is_open_here_while_they_run() -> Result<()> {
     ensure!(warned.stdout == "Running\n" && warned.stderr.contains(&number.to_string()), "{warned:?}");
 
     let second = format!("127.0.0.12:{inner}:{plain}");
-    // The command must outlast the companion's request to an engine that does not answer.
+    // `port ls` makes the companion wait for the suspended engine. `port add` is queued behind it, and must not time out.
     here.as_root("web", "systemctl kill --kill-whom=main -s STOP docker")?;
-    here.rmachine(&["port", "add", "web", &second])?;
+    here.sh(&format!("rmachine port ls web & sleep 1; rmachine port add web {second} && wait $!"))?;
     here.as_root("web", "systemctl kill --kill-whom=main -s CONT docker")?;
     here.rmachine(&["port", "rm", "web", &second])?;
     ensure!(says_hello(plain) && !says_hello_at("127.0.0.12", inner), "`port rm` closed the wrong forward");
