@@ -93,7 +93,8 @@ pub(crate) fn references_dir() -> PathBuf {
     cargo::target_dir().join("references")
 }
 
-/// Returns `PATH` with the current QEMU's directory prepended, and the directories of the reference programs appended.
+/// Returns `PATH` with the directory of the tests' default QEMU prepended. The reference programs' directories,
+/// `/usr/sbin` and `/sbin` are appended.
 pub(crate) fn path_with_references() -> std::ffi::OsString {
     let path = std::env::var_os("PATH").unwrap_or_default();
     let references = references_dir();

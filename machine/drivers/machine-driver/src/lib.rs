@@ -1,8 +1,8 @@
 //! The interface between rmachine and its drivers. Each driver crate exports a [`DriverKind`], which is an entry in
 //! rmachine's table of drivers.
 //!
-//! A [`DriverKind`] builds the [`Driver`] of each machine. Commands query its capabilities instead of comparing its
-//! name.
+//! A [`DriverKind`] builds one [`Driver`] for each machine. To learn what a driver supports, commands call methods such
+//! as [`DriverKind::info`] instead of checking for a name such as `qemu`.
 
 mod bare_metal;
 pub mod flags;

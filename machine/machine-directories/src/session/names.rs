@@ -113,8 +113,8 @@ impl Session {
         Ok((dir, name))
     }
 
-    /// Returns the directory in which `name` is about to change. Fails with `EACCES` if the name is on the path to a
-    /// hidden directory, since changing it could expose that directory.
+    /// Like [`Self::change_in`], but fails with `EACCES` if the entry is an ancestor of a directory that the share hides
+    /// from the machine. Moving or replacing the entry could expose the hidden directory.
     fn redirect_in(&mut self, parent: u64, name: &OsStr) -> Result<(Object, Name), Errno> {
         let (dir, name) = self.change_in(parent, name)?;
         if dir.export.leads_to_hidden(&dir.path.join(&name.1)) { Err(Errno::ACCESS) } else { Ok((dir, name)) }

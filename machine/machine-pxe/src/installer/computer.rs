@@ -147,7 +147,7 @@ impl Computers {
         self.heard.iter_mut().find(|computer| computer.mac == mac)
     }
 
-    /// Returns the first picked computer for which `matches` is true.
+    /// Returns the first computer that satisfies `matches` and has been picked for installation.
     pub(super) fn served(&mut self, matches: impl Fn(&Computer) -> bool) -> Option<&mut Computer> {
         self.heard.iter_mut().find(|computer| matches(computer) && self.picked.contains(&computer.mac))
     }

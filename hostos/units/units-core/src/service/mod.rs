@@ -2,10 +2,12 @@
 //! `exits`, `timeouts` and `notify` decide which state an event leads to.
 //!
 //! ```text
-//! dead → start-pre → start → start-post → running → stop → stop-sigterm → stop-post → final-sigterm → dead
-//!                └──── any failure ─────────────────────────→ stop-sigterm                  or failed
-//!                                                         auto-restart ←───────────────────────┘
+//! starting: dead → start-pre → start → start-post → running
+//! stopping: running → stop → stop-sigterm → stop-post → final-sigterm → dead or failed
 //! ```
+//!
+//! These are the usual paths. Most failures during startup skip to `stop-sigterm`. A service that is to be restarted
+//! continues from `dead` or `failed` to `auto-restart`.
 
 mod exits;
 pub(crate) mod launch;

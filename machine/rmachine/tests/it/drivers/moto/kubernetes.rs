@@ -6,7 +6,8 @@ use std::path::PathBuf;
 
 use super::rig::Cloud;
 
-/// The script that provides the steps' tools, and a root file system for their images.
+/// A script that prepares two directories for `kube-tests`: `tools`, with the commands that the tests call, and `root`,
+/// which is imported as the `busybox` image.
 const TOOLS: &str = r#"ln -s ../kubernetes/kubectl ../kubernetes/helm tools
 cat > tools/on <<'END'
 #!/bin/bash
