@@ -29,8 +29,9 @@ pub(crate) struct Global {
     /// Write debug logs to stderr
     #[arg(long, short = 'D', env = "MACHINE_DEBUG", value_parser = go_bool)]
     pub(crate) debug: bool,
-    /// Directory of machines and keys [default: ~/.rmachine] [env:
-    /// RMACHINE_STORAGE_PATH, MACHINE_STORAGE_PATH]
+    /// Directory in which machines and keys are stored
+    ///
+    /// [default: ~/.rmachine] [env: RMACHINE_STORAGE_PATH, MACHINE_STORAGE_PATH]
     #[arg(long, short = 's', value_name = "DIR")]
     pub(crate) storage_path: Option<PathBuf>,
     /// CA certificate
@@ -45,13 +46,13 @@ pub(crate) struct Global {
     /// Private key of the client
     #[arg(long, env = "MACHINE_TLS_CLIENT_KEY", value_name = "FILE", hide_env_values = true)]
     pub(crate) tls_client_key: Option<PathBuf>,
-    /// Taken for docker-machine's sake: ssh is always built in
+    /// Accepted for docker-machine compatibility; ssh is always built in
     #[arg(long, env = "MACHINE_NATIVE_SSH", hide = true, value_parser = go_bool)]
     pub(crate) native_ssh: bool,
-    /// Taken for docker-machine's sake: no image comes from GitHub
+    /// Accepted for docker-machine compatibility; no image is downloaded from GitHub
     #[arg(long, env = "MACHINE_GITHUB_API_TOKEN", hide = true, hide_env_values = true)]
     pub(crate) github_api_token: Option<String>,
-    /// Taken for docker-machine's sake: nothing is ever reported home
+    /// Accepted for docker-machine compatibility; no crash reports are sent
     #[arg(long, env = "MACHINE_BUGSNAG_API_TOKEN", hide = true, hide_env_values = true)]
     pub(crate) bugsnag_api_token: Option<String>,
     /// Print version

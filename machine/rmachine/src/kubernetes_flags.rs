@@ -21,19 +21,19 @@ pub(crate) struct Flags {
     /// [env: RMACHINE_KUBERNETES_VERSION]
     #[arg(long, value_name = "VERSION")]
     kubernetes_version: Option<Version>,
-    /// Directory with Kubernetes' programs, instead of a download
+    /// Use the Kubernetes binaries in this directory instead of downloading them
+    ///
     /// [env: RMACHINE_KUBERNETES_DIR]
     #[arg(long, value_name = "DIR")]
     kubernetes_dir: Option<PathBuf>,
-    /// What connects pods; with cni, install a CNI plugin yourself
-    /// [default: builtin]
+    /// Pod network; with cni, you install a CNI plugin yourself [default: builtin]
     #[arg(long, value_name = "builtin|cni", value_parser = ["builtin", "cni"], hide_possible_values = true)]
     kubernetes_network: Option<String>,
     /// Encrypt pods' traffic between nodes with WireGuard
     /// [default: on for a new cluster of remote machines]
     #[arg(long, value_name = "on|off", value_parser = ["on", "off"], hide_possible_values = true)]
     kubernetes_encryption: Option<String>,
-    /// Further flag of one of Kubernetes' programs, such as kubelet=--v=2
+    /// Additional flag for a Kubernetes component, such as kubelet=--v=2
     #[arg(long, value_name = "PROGRAM=FLAG")]
     kubernetes_flag: Vec<String>,
 }

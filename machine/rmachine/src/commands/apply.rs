@@ -54,17 +54,16 @@ pub(crate) struct Apply {
     /// be changed
     #[arg(long)]
     prune: bool,
-    /// Confirm that the cluster does not exist yet, so that servers may be
-    /// erased for it
+    /// Confirm that the cluster does not exist yet, which allows erasing its servers
     #[arg(long)]
     new: bool,
-    /// Apply nothing but the machines, as before a restore or `image push`
+    /// Apply only the machines, for example before a restore or `image push`
     #[arg(long)]
     machines_only: bool,
-    /// Seconds to wait for each stack, unit, and step of a machine
+    /// Seconds to wait for each stack, each unit, and each step on a machine
     #[arg(long, default_value_t = DEFAULT_TIMEOUT, value_name = "SECONDS")]
     timeout: u32,
-    /// Print the JSON Schema of the file, for editors
+    /// Print the JSON Schema of the cluster file, for use in editors
     #[arg(long, exclusive = true)]
     schema: bool,
 }

@@ -6,7 +6,7 @@ use machine_types::MachineName;
 /// Flags of the hidden command that the login entry runs.
 #[derive(Debug, Args)]
 pub(crate) struct Autostart {
-    /// Shut the machines down, at logout
+    /// Shut the machines down instead (used at logout)
     #[arg(long)]
     pub(super) stop: bool,
 }

@@ -44,23 +44,23 @@ enum Action {
     Ls(Listing),
     /// Print the details of a cluster
     Show(Name),
-    /// Write the file with which `apply` manages a cluster
+    /// Export a cluster's configuration as a file for `apply`
     Export(super::apply::export::Export),
     /// Print the cluster's join token
     Token(Token),
     /// Manage the people and CI jobs that may use a cluster
     User(user::User),
-    /// Get access to a cluster with a user's token
+    /// Log in to a cluster with a user's token
     Login(login::Login),
-    /// Show who changed what, logged in or was refused
+    /// Show the audit log of changes, logins and denied requests
     Audit(audit::Audit),
-    /// Manage certificates with which applications use the store
+    /// Manage application certificates for the key-value store
     Cert(cert::Cert),
     /// Manage floating addresses, which survive the loss of a machine
     Address(address::Address),
     /// Open and close ports in a cloud cluster's firewall
     Port(port::Port),
-    /// Add existing machines to a cluster; local ones restart once
+    /// Add existing machines to a cluster; local machines restart once
     Join(Join),
     /// Remove machines from their cluster; they keep running
     Leave(Leave),
@@ -70,7 +70,7 @@ enum Action {
     Start(power::Start),
     /// Shut down all machines of a cluster
     Stop(Name),
-    /// Recover a cluster that lost its quorum, from one machine's data
+    /// Recover a cluster that lost quorum, using one machine's data
     Recover(Recover),
     /// Save the keys, units and services of a cluster to a file
     Backup(backup::Backup),
@@ -78,13 +78,13 @@ enum Action {
     Backups(backups::Backups),
     /// Restore a cluster from a backup
     Restore(restore::Restore),
-    /// Replace all keys of a cluster, as after the theft of a workstation
+    /// Replace all keys of a cluster, for example after a workstation is stolen
     Rotate(Rotate),
-    /// Deny an older cluster's workers access to managers and application keys
+    /// Block workers' access to managers and application keys in an older cluster
     Harden(Name),
     /// Collect versions, status and logs for a bug report, without secrets
     SupportBundle(bundle::Bundle),
-    /// Remove a cluster whose machines are gone, or with -f its machines too
+    /// Remove an empty cluster, or use -f to remove its machines too
     Rm(Remove),
 }
 
@@ -123,14 +123,14 @@ struct Join {
     /// Names of machines
     #[arg(required = true, value_name = "MACHINE")]
     machines: Vec<MachineName>,
-    /// Address at which other members reach a machine that is not on the
-    /// cluster's switch: public, private or an IPv4 address
-    /// [default: public; in a cluster's own network, and for Kubernetes behind
-    /// NAT, private]
+    /// Address that other members use to reach the machine: public, private or IPv4
+    ///
+    /// Applies to machines that are not on the cluster's virtual switch. The default is
+    /// public, except in a cluster's own network and for Kubernetes behind NAT, where
+    /// it is private.
     #[arg(long, value_name = "ADDRESS")]
     cluster_address: Option<routing::PeerAddress>,
-    /// manager or worker [default: the role in which a machine last left a
-    /// cluster, or else manager]
+    /// Role of the machines: manager or worker [default: previous role, or manager]
     #[arg(long)]
     role: Option<fleet_join::MemberRole>,
 }
@@ -139,7 +139,7 @@ struct Join {
 struct Kubernetes {
     /// Name of the cluster
     name: MachineName,
-    /// Seconds that each step of a machine may take
+    /// Seconds to wait for each step on a machine
     #[arg(long, default_value_t = kubernetes::setup::STEP_TIMEOUT.as_secs(), value_name = "SECONDS")]
     timeout: u64,
     #[command(flatten)]
@@ -159,7 +159,7 @@ struct Leave {
 struct Recover {
     /// Name of the cluster
     name: MachineName,
-    /// Machine whose data the cluster continues with
+    /// Recover the cluster from this machine's data
     #[arg(long, value_name = "MACHINE")]
     from: MachineName,
     #[command(flatten)]
@@ -170,7 +170,7 @@ struct Recover {
 struct Rotate {
     /// Name of the cluster
     name: MachineName,
-    /// Seconds that the machines may take to follow each step
+    /// Seconds to wait for the machines to complete each step
     #[arg(long, default_value_t = kubernetes::setup::STEP_TIMEOUT.as_secs(), value_name = "SECONDS")]
     timeout: u64,
     #[command(flatten)]
@@ -181,7 +181,7 @@ struct Rotate {
 struct Remove {
     /// Name of the cluster
     name: MachineName,
-    /// Remove its machines as well
+    /// Also remove the cluster's machines
     #[arg(long, short)]
     force: bool,
 }

@@ -13,7 +13,7 @@ use machine_control::failure::Failure;
 /// Flags of `completion`.
 #[derive(Debug, Args)]
 pub(crate) struct Completion {
-    /// Shell to print for
+    /// Shell to generate the completion script for
     #[arg(value_enum)]
     shell: Shell,
 }

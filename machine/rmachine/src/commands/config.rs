@@ -24,7 +24,7 @@ const FILES: [(&str, &str); 3] = [("tlscacert", "ca.pem"), ("tlscert", "cert.pem
 pub(crate) struct Config {
     /// Name of the machine [default: default]
     name: Option<String>,
-    /// Point docker to the whole cluster; NAME may be the cluster's
+    /// Point docker at the whole cluster; NAME can be a machine or a cluster
     #[arg(long)]
     swarm: bool,
 }

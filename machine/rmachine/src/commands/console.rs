@@ -35,7 +35,7 @@ const STATE_LIMIT: Duration = Duration::from_secs(10);
 pub(crate) struct Console {
     /// Name of the machine [default: default]
     name: Option<String>,
-    /// Wait for a stopped machine to start, as for its boot menu
+    /// Wait for a stopped machine to start, for example to reach its boot menu
     #[arg(long, short)]
     wait: bool,
 }

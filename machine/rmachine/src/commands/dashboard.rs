@@ -31,7 +31,7 @@ pub(crate) struct Dashboard {
     /// Allow changes: start, stop, scale, drain, edit keys
     #[arg(long)]
     write: bool,
-    /// Port on 127.0.0.1 [default: a free one]
+    /// Port to listen on at 127.0.0.1 [default: any free port]
     #[arg(long)]
     port: Option<u16>,
     /// Print the link without opening a browser

@@ -31,9 +31,9 @@ enum Action {
     Serve(Serve),
     /// List the machines registered at a discovery URL
     List(List),
-    /// Write one Ignition config by which machines form or join a cluster
+    /// Write an Ignition config that makes machines form or join a cluster
     Config(Config),
-    /// Manage the cluster that such a config formed; `ls` tries this too
+    /// Adopt a cluster formed with `discovery config`; `rmachine ls` also tries this
     Adopt(Adopt),
 }
 
@@ -45,16 +45,16 @@ struct Config {
     /// How many machines of a new cluster become managers [default: 3]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(1..=9))]
     managers: Option<u8>,
-    /// How long the config admits machines [default: 24h]
+    /// How long machines can use the config to join [default: 24h]
     #[arg(long, value_name = "DURATION", value_parser = life)]
     expires: Option<Duration>,
-    /// Ignition or Butane config to merge into it
+    /// Ignition or Butane config to merge into the generated config
     #[arg(long, value_name = "FILE")]
     ignition: Option<PathBuf>,
-    /// Write it to this file, which only you can read [default: stdout]
+    /// Write the config to this file, readable only by you [default: stdout]
     #[arg(short, long, value_name = "FILE")]
     output: Option<PathBuf>,
-    /// token://ID, token://HOST:PORT/ID, file:///PATH or nodes://A,B
+    /// Discovery URL: token://ID, token://HOST:PORT/ID, file:///PATH or nodes://A,B
     url: String,
 }
 
@@ -71,24 +71,24 @@ struct Adopt {
     /// Accept only the cluster whose consoles show this fingerprint
     #[arg(long, value_name = "HEX")]
     fingerprint: Option<String>,
-    /// Addresses of its managers [default: the config's list or token]
+    /// Addresses of the cluster's managers [default: from the config's list or token]
     #[arg(value_name = "ADDRESS")]
     addresses: Vec<Ipv4Addr>,
 }
 
 #[derive(Debug, Args)]
 struct Create {
-    /// Token service to create it at [default: the one that this store serves]
+    /// Token service to use [default: this storage path's `discovery serve`]
     #[arg(long, value_name = "HOST:PORT")]
     service: Option<String>,
 }
 
 #[derive(Debug, Args)]
 struct Serve {
-    /// Where to listen; machines of QEMU reach loopback as well
+    /// Address to listen on; QEMU machines can also reach a loopback address
     #[arg(long, default_value = "127.0.0.1:7654", value_name = "ADDRESS:PORT")]
     listen: SocketAddr,
-    /// Serve other hosts too, without TLS: anyone who reads a token can register with it
+    /// Serve other hosts without TLS; anyone who sees a token can register with it
     #[arg(long)]
     plain: bool,
 }

@@ -34,7 +34,7 @@ enum DriverCommand {
     Check {
         /// Name of the driver
         driver: String,
-        /// Flags as for `create`
+        /// Flags to pass to `create`
         #[arg(trailing_var_arg = true, allow_hyphen_values = true, value_name = "FLAG")]
         flags: Vec<OsString>,
     },

@@ -19,22 +19,22 @@ use crate::commands::config::reach;
 pub(crate) struct Env {
     /// Name of the machine [default: default]
     name: Option<String>,
-    /// Point docker to the whole cluster; NAME may be the cluster's
+    /// Point docker at the whole cluster; NAME can be a machine or a cluster
     #[arg(long, conflicts_with_all = ["fleet", "kv"])]
     swarm: bool,
-    /// Shell to print for: sh, fish, cmd, powershell, tcsh, emacs [default: $SHELL]
+    /// Shell syntax: sh, fish, cmd, powershell, tcsh or emacs [default: $SHELL]
     #[arg(long)]
     shell: Option<String>,
-    /// Unset the variables instead
+    /// Unset the variables instead of setting them
     #[arg(long, short)]
     unset: bool,
     /// Add the machine's address to NO_PROXY
     #[arg(long)]
     no_proxy: bool,
-    /// Point fleetctl to the machine's cluster instead
+    /// Point fleetctl, instead of docker, at the machine's cluster
     #[arg(long)]
     fleet: bool,
-    /// Point etcdctl and kvctl to the machine's cluster instead
+    /// Point etcdctl and kvctl, instead of docker, at the machine's cluster
     #[arg(long)]
     kv: bool,
 }

@@ -5,7 +5,7 @@ use machine_control::confirm::Answer;
 /// Flags that answer questions.
 #[derive(Clone, Copy, Debug, clap::Args)]
 pub(crate) struct Force {
-    /// Do not prompt, even if a cluster loses its majority
+    /// Do not prompt for confirmation, even if a cluster would lose quorum
     #[arg(long, short)]
     force: bool,
     /// Do not prompt for confirmation

@@ -17,14 +17,16 @@ use crate::driver_flags::DriverFlags;
 /// Flags of `gc`.
 #[derive(Debug, Args)]
 pub(crate) struct Gc {
-    /// Search this driver's account by tag; its flags and variables select the
-    /// account [default: retry what `rm -f` could not remove]
+    /// Search this driver's account for leftover resources, by tag
+    ///
+    /// The driver's flags and environment variables select the account. Without
+    /// --driver, gc retries the removals that failed during `rm -f`.
     #[arg(long, short)]
     driver: Option<String>,
-    /// Include what other storage paths created, even machines that are in use there
+    /// Include resources from other storage paths, even machines that are in use
     #[arg(long, requires = "driver")]
     all_stores: bool,
-    /// Give up on what `rm -f` could not remove
+    /// Forget the machines that `rm -f` could not remove, instead of retrying
     #[arg(long, conflicts_with = "driver")]
     forget: bool,
     /// Only list what would be removed

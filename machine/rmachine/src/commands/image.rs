@@ -31,7 +31,7 @@ pub(crate) struct ImageArgs {
 enum Command {
     /// List host images
     Ls {
-        /// Print a table, or json
+        /// Output format: table or json
         #[arg(long, default_value = "table")]
         format: String,
     },
@@ -43,28 +43,30 @@ enum Command {
     },
     /// Build the host image from rmachine's source, and add it
     Build {
-        /// A clone of rmachine [default: this program's source]
+        /// Checkout of rmachine's source [default: this program's source directory]
         #[arg(long, value_name = "DIR")]
         source: Option<PathBuf>,
-        /// amd64 or arm64 [default: this workstation's]
+        /// CPU architecture: amd64 or arm64 [default: same as this workstation]
         #[arg(long)]
         arch: Option<Arch>,
-        /// For virtual machines, or for real computers
+        /// Type of image: vm for virtual machines, metal for physical computers
         #[arg(long, default_value = "vm", value_parser = ["vm", "metal"])]
         flavor: String,
     },
     /// Download a host image from a web server
     Pull {
-        /// Where its manifest.json is [default: the one of this version below RMACHINE_RELEASE_URL]
+        /// Location of the image's manifest.json
+        ///
+        /// Defaults to the image for this rmachine version under `RMACHINE_RELEASE_URL`.
         #[arg(value_name = "URL")]
         url: Option<String>,
-        /// CPU architecture: amd64 or arm64 [default: this workstation's, or that of the image at URL]
+        /// CPU architecture: amd64 or arm64 [default: same as workstation, or image at URL]
         #[arg(long)]
         arch: Option<Arch>,
     },
-    /// Write a disk image that boots by BIOS and UEFI
+    /// Write a disk image that boots with both BIOS and UEFI
     Disk(disk::Disk),
-    /// Write an ISO for CDs and USB sticks that installs computers
+    /// Write an installer ISO for CDs and USB sticks
     Installer(installer::Installer),
     /// Publish a host image for machines to update from
     Publish(Box<publish::Publish>),
@@ -74,7 +76,7 @@ enum Command {
     Push(push::Push),
     /// Remove host images
     Rm {
-        /// Ids or versions
+        /// Ids or versions of the images to remove
         #[arg(value_name = "IMAGE", required = true)]
         images: Vec<String>,
         /// Remove images even if machines use them
@@ -83,7 +85,7 @@ enum Command {
     },
     /// Verify host images against their manifests
     Verify {
-        /// Ids or versions [default: all]
+        /// Ids or versions of the images to verify [default: all]
         #[arg(value_name = "IMAGE")]
         images: Vec<String>,
     },

@@ -29,7 +29,7 @@ use crate::commands::snapshot::{now, shares};
 pub(crate) struct Import {
     /// File that `rmachine export` wrote, or - for the standard input
     file: PathBuf,
-    /// Name for the machine [default: the one that it had]
+    /// Name for the machine [default: its original name]
     #[arg(long, short)]
     name: Option<MachineName>,
     /// Start the imported machine

@@ -15,10 +15,10 @@ pub(crate) struct Kubeconfig {
     /// Name of the cluster [default: the only one with Kubernetes]
     #[arg(value_name = "CLUSTER")]
     name: Option<MachineName>,
-    /// Print a kubeconfig that holds the key, instead of changing yours
+    /// Print a kubeconfig with the key embedded, instead of updating your kubeconfig
     #[arg(long)]
     print: bool,
-    /// Be the credential plugin that the kubeconfig names
+    /// Run as the kubeconfig's credential plugin
     #[arg(long, hide = true, conflicts_with = "print")]
     credential: bool,
 }

@@ -27,13 +27,13 @@ pub(crate) struct Logs {
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
 enum LogKind {
-    /// The console; for a remote machine, the journal of its boot
+    /// Console output, or the current boot's journal for a remote machine
     Serial,
-    /// The stages that the machine reported, one JSON object a line
+    /// Boot stages that the machine reported, one JSON object per line
     Stages,
-    /// The emulator
+    /// Output of the hypervisor
     Qemu,
-    /// Published ports that could not be opened as they are
+    /// Published ports that could not be opened as requested
     Ports,
 }
 

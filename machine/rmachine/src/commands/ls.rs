@@ -35,7 +35,7 @@ pub(crate) struct Ls {
     /// Seconds to wait for machines to report their state
     #[arg(long, short = 't', default_value_t = 10, value_name = "SECONDS")]
     timeout: u64,
-    /// Print with this Go template (`table …` with a header), or as json
+    /// Output format: json or a Go template (`table …` adds a header)
     #[arg(long, short, value_name = "TEMPLATE")]
     format: Option<String>,
 }

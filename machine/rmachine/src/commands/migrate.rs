@@ -30,7 +30,7 @@ const NO_ACLS: &str =
 pub(crate) struct Migrate {
     /// Name of the machine [default: default]
     name: Option<String>,
-    /// The other engine: a name of `docker context ls`, or a URL
+    /// Engine to copy from: a context name from `docker context ls`, or a URL
     #[arg(long, value_name = "CONTEXT|URL", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     from: String,
     /// Copy this image instead of everything; may be repeated
@@ -39,7 +39,7 @@ pub(crate) struct Migrate {
     /// Copy this volume instead of everything; may be repeated
     #[arg(long = "volume", value_name = "NAME")]
     volumes: Vec<String>,
-    /// Seconds that an engine may make no progress
+    /// Seconds to wait when an engine makes no progress
     #[arg(long, default_value_t = 600, value_name = "SECONDS")]
     timeout: u64,
 }

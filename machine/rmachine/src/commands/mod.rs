@@ -84,7 +84,7 @@ macro_rules! commands {
 }
 
 commands! {
-    /// Print the machine that docker talks to now
+    /// Print the machine that docker currently points at
     Active(active::Active) => active::run,
     /// Create or change a cluster so that it matches a file
     Apply(apply::Apply) => apply::run,
@@ -97,12 +97,12 @@ commands! {
     Clone(clone::Clone) => clone::run,
     /// Manage clusters: machines that share a network and services
     Cluster(cluster::ClusterArgs) => cluster::run,
-    /// Print the words that may come next, for the scripts of `completion`
+    /// Print completion candidates for the `completion` scripts
     #[command(hide = true, name = command_guide::complete::COMMAND, disable_help_flag = true)]
     CompleteWords(completion::Words) => |_, args| Ok(completion::words(args)),
     /// Print a script that lets your shell complete commands
     Completion(completion::Completion) => |_, args| completion::run(args),
-    /// Print the flags that point docker to a machine
+    /// Print the flags that point docker at a machine
     Config(config::Config) => config::run,
     /// Attach to the serial console of a machine
     Console(console::Console) => console::run,
@@ -112,23 +112,23 @@ commands! {
     Dashboard(dashboard::Dashboard) => dashboard::run,
     /// Show disk usage on this workstation
     Df(df::Df) => df::run,
-    /// Let machines form a cluster by a token or a file
+    /// Let machines form a cluster using a token or a file
     Discovery(discovery::Discovery) => discovery::run,
     /// Check this workstation for problems and suggest fixes
     Doctor(doctor::Doctor) => doctor::run,
     /// List drivers, or test one
     Driver(driver::DriverArgs) => driver::run,
-    /// The same as kvctl, under etcd's name
+    /// Alias for kvctl
     #[command(disable_help_flag = true)]
     Etcdctl(tools::Tool) => |context, args| tools::run(context, "etcdctl", args),
-    /// Print the shell commands that point docker to a machine
+    /// Print the shell commands that point docker at a machine
     Env(env::Env) => env::run,
     /// Export a machine to a file, for another workstation
     Export(export::Export) => export::run,
     /// Run and watch services on a cluster
     #[command(disable_help_flag = true)]
     Fleetctl(tools::Tool) => |context, args| tools::run(context, "fleetctl", args),
-    /// Remove what deleted machines left at their providers
+    /// Remove provider resources left behind by deleted machines
     Gc(gc::Gc) => gc::run,
     /// Manage host images, and push container images
     Image(image::ImageArgs) => image::run,
@@ -140,9 +140,9 @@ commands! {
     Ip(show::Many) => show::ip,
     /// Power machines off without a shutdown
     Kill(power::Stop) => power::kill,
-    /// Point kubectl to the Kubernetes of a cluster
+    /// Point kubectl at a cluster that runs Kubernetes
     Kubeconfig(kubeconfig::Kubeconfig) => kubeconfig::run,
-    /// Serve the port that leads to the API servers of a cluster
+    /// Forward a local port to a cluster's Kubernetes API servers
     #[command(hide = true)]
     KubernetesForwarder(background::Forwarder) => |context, args| forwarder::run(context, &args.name),
     /// Read and write the key-value store of a cluster
@@ -152,7 +152,7 @@ commands! {
     Logs(logs::Logs) => logs::run,
     /// List machines
     Ls(ls::Ls) => ls::run,
-    /// Serve the ports that lead to machines which joined by themselves
+    /// Forward local ports to machines that joined a cluster on their own
     #[command(hide = true)]
     MemberRelay(background::Relay) => |context, _| {
         autostart::session::enter();
@@ -164,7 +164,7 @@ commands! {
     Monitoring(monitoring::Monitoring) => monitoring::run,
     /// Share a directory of this workstation with a machine
     Mount(mount::Mount) => mount::run,
-    /// Run the switch of a cluster
+    /// Run a cluster's virtual network switch
     #[command(hide = true)]
     NetworkSwitch(background::Switch) => |context, args| switch::run(context, args.cluster.as_ref()),
     /// Pause machines; they keep their memory
@@ -183,9 +183,9 @@ commands! {
     Pxe(pxe::Pxe) => pxe::run,
     /// Create new certificates for machines
     RegenerateCerts(certs::Regenerate) => certs::regenerate,
-    /// Erase a real computer, and install it again in its role
+    /// Erase and reinstall a physical computer, keeping its role
     Reinstall(reinstall::Reinstall) => reinstall::run,
-    /// Tell rmachine and a cluster the new addresses of machines
+    /// Record new machine addresses in rmachine and the cluster
     Relocate(relocate::Relocate) => relocate::run,
     /// Rename a machine
     Rename(rename::Rename) => rename::run,
@@ -212,7 +212,7 @@ commands! {
     ServeDirectory(background::ServeDirectory) => |context, args| {
         directories::run(context, &args.machine, args.number)
     },
-    /// Serve the socket of `use`
+    /// Serve the Docker socket that `use` sets up
     #[command(hide = true)]
     ServeSocket(background::ServeSocket) => |context, args| socket::run(context, &args.name, args.at_login),
     /// Log in to a machine, or run a command on it
@@ -228,14 +228,14 @@ commands! {
     Status(status::Status) => status::run,
     /// Shut machines down
     Stop(power::Stop) => power::stop,
-    /// Classic swarm's create, join, list and manage, for any engines
+    /// Run classic Swarm's create, join, list or manage on any engines
     #[command(disable_help_flag = true)]
     Swarm(swarm::Swarm) => swarm::run,
     /// Upgrade the host image of machines; roll back on failure
     Upgrade(upgrade::Upgrade) => upgrade::run,
     /// Print the URL of a machine's engine
     Url(show::One) => show::url,
-    /// Point docker to a machine, in all terminals and editors
+    /// Point docker at a machine, in all terminals and editors
     Use(use_machine::Use) => use_machine::run,
     /// Print the version of rmachine, or of a machine's engine
     Version(show::Optional) => show::version,

@@ -21,7 +21,7 @@ use crate::commands::tools::only_cluster;
 /// Arguments of this command.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Monitoring {
-    /// Cluster to watch [default: the only one]
+    /// Cluster to monitor [default: the only cluster]
     #[arg(long, value_name = "NAME")]
     cluster: Option<MachineName>,
     /// Output directory [default: NAME-monitoring]

@@ -28,14 +28,16 @@ pub(crate) struct Mount {
     /// Stop sharing the directory
     #[arg(long, short)]
     unmount: bool,
-    /// With --unmount: even if running containers use it
+    /// With --unmount, stop sharing even if running containers use the directory
     #[arg(long, short, requires = "unmount")]
     force: bool,
-    /// Print a table, or json
+    /// Output format: table or json
     #[arg(long, default_value = "table")]
     format: String,
-    /// Directory of this workstation, and where the machine has it [default: under
-    /// the same path]; then the machine's name. A name alone lists its directories
+    /// Local directory to share, followed by the name of the machine
+    ///
+    /// PATH is the mount point in the machine, and defaults to the same path as DIR.
+    /// With only NAME, list the machine's shared directories.
     #[arg(value_name = "WORD", required = true, num_args = 1..=2)]
     words: Vec<String>,
 }

@@ -29,7 +29,7 @@ enum Action {
     Add(Change),
     /// List the ports of a machine
     Ls(List),
-    /// Close a port
+    /// Stop forwarding a port
     Rm(Change),
 }
 
@@ -37,7 +37,10 @@ enum Action {
 struct Change {
     /// Name of the machine
     name: String,
-    /// [[ADDRESS:]PORT-HERE:]PORT-THERE[/udp]; the port here is the same if free
+    /// Port mappings, as [[ADDRESS:]PORT-HERE:]PORT-THERE[/udp]
+    ///
+    /// PORT-HERE is on this workstation and PORT-THERE is on the machine. PORT-HERE
+    /// defaults to PORT-THERE if that port is free.
     #[arg(value_name = "PORT", required = true)]
     ports: Vec<String>,
 }
@@ -46,7 +49,7 @@ struct Change {
 struct List {
     /// Name of the machine [default: default]
     name: Option<String>,
-    /// Print a table, or json
+    /// Output format: table or json
     #[arg(long, default_value = "table")]
     format: String,
 }

@@ -29,7 +29,7 @@ pub(crate) struct Power {
     /// Names of machines [default: default]
     #[arg(value_name = "NAME")]
     names: Vec<String>,
-    /// Seconds that each step of a machine may take
+    /// Seconds to wait for each step on a machine
     #[arg(long, default_value_t = READY_LIMIT.as_secs(), value_name = "SECONDS")]
     timeout: u64,
 }

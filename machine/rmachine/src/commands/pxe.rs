@@ -40,16 +40,16 @@ enum Action {
     Ls(Cluster),
     /// Allow a machine to boot
     Approve(Approve),
-    /// Forget a machine; it may not boot any more
+    /// Forget a machine, so that it is no longer allowed to boot
     Forget(Forget),
-    /// Open the privileged ports for an rmachine that runs this through sudo
+    /// Open privileged ports for the rmachine process that invoked sudo
     #[command(hide = true)]
     OpenPorts(lan::OpenPorts),
 }
 
 #[derive(Debug, Default, Args)]
 struct Cluster {
-    /// Cluster that the machines join [default: the only one]
+    /// Cluster that the machines join [default: the only cluster]
     #[arg(long, value_name = "NAME")]
     cluster: Option<MachineName>,
 }
@@ -58,13 +58,15 @@ struct Cluster {
 struct Serve {
     #[command(flatten)]
     cluster: Cluster,
-    /// Serve the network at this local address instead of the cluster's switch; opens ports through sudo
+    /// Serve the network at this local address instead of the cluster's virtual switch
+    ///
+    /// Uses sudo to open the ports.
     #[arg(long, value_name = "ADDRESS")]
     listen: Option<Ipv4Addr>,
-    /// Port of HTTP with --listen
+    /// HTTP port to use with --listen
     #[arg(long, default_value_t = 80, value_name = "PORT")]
     http_port: u16,
-    /// Leave addresses to the network's own DHCP server
+    /// Let the network's existing DHCP server assign addresses
     #[arg(long, requires = "listen")]
     proxy: bool,
     #[command(flatten)]
@@ -75,9 +77,10 @@ struct Serve {
     /// Directory with matchbox's groups, profiles, ignition, generic and assets
     #[arg(long, value_name = "DIR")]
     matchbox: Option<PathBuf>,
-    /// Host image to boot: a directory, or an id or version from `image ls`;
-    /// repeat it for machines of both architectures [default: that of each
-    /// architecture that this workstation has; `metal` with --listen]
+    /// Host image to boot: a directory, or an id or version from `image ls`
+    ///
+    /// Repeat this flag to boot machines of both architectures. Defaults to this
+    /// workstation's image for each architecture, or the `metal` image with --listen.
     #[arg(long, value_name = "IMAGE")]
     image: Vec<String>,
     /// The architecture that must have a default image, if not the workstation's.

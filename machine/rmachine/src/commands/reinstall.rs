@@ -37,25 +37,26 @@ pub(crate) struct Reinstall {
     /// Do not prompt for confirmation
     #[arg(short)]
     yes: bool,
-    /// Ignition, Butane or cloud-config file [default: the machine's present one]
+    /// Ignition, Butane or cloud-config file [default: the machine's current config]
     #[arg(long, value_name = "FILE")]
     ignition: Option<PathBuf>,
-    /// Boot the installer over this interface of the workstation, for a machine
-    /// that no longer starts
+    /// Workstation interface to netboot the installer on, if the machine cannot start
     #[arg(long, value_name = "NAME")]
     metal_interface: Option<String>,
     /// Directory or id of the image to boot and install [default: the metal
     /// image of this version]
     #[arg(long, value_name = "IMAGE", requires = "metal_interface")]
     metal_image: Option<String>,
-    /// Path or id of the disk that has replaced a failed one
+    /// Path or id of the replacement for a failed disk
     #[arg(long, value_name = "DISK")]
     metal_disk: Option<String>,
-    /// Erase the disk without asking if it holds other data
+    /// Erase the disk without prompting, even if it holds other data
     #[arg(long)]
     metal_erase: bool,
-    /// New address of the computer, if --ignition sets a static one or
-    /// broadcasts do not reach it
+    /// New address of the computer
+    ///
+    /// Needed if --ignition sets a static address, or if broadcasts do not reach the
+    /// computer.
     #[arg(long, value_name = "ADDRESS")]
     metal_address: Option<String>,
 }

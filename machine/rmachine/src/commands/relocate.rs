@@ -13,7 +13,7 @@ use machine_types::MachineName;
 /// Arguments of `relocate`.
 #[derive(Debug, Args)]
 pub(crate) struct Relocate {
-    /// Machines and the IPv4 addresses that they have now
+    /// Machine names and their new IPv4 addresses
     #[arg(required = true, value_name = "NAME=ADDRESS", value_parser = parse)]
     moves: Vec<(MachineName, Ipv4Addr)>,
 }

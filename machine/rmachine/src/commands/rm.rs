@@ -34,7 +34,7 @@ pub(crate) struct Rm {
     /// Do not prompt for confirmation
     #[arg(short)]
     yes: bool,
-    /// Also erase the system disk of a real computer, and power it off
+    /// Also erase a physical computer's system disk, and power the computer off
     #[arg(long)]
     erase: bool,
 }

@@ -18,7 +18,7 @@ pub(crate) struct Scp {
     /// Copy directories recursively
     #[arg(long, short)]
     recursive: bool,
-    /// Taken for docker-machine's sake: files are copied whole
+    /// Accepted for docker-machine compatibility; files are always copied in full
     #[arg(long, short, hide = true)]
     delta: bool,
     /// Do not print progress

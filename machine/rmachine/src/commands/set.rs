@@ -30,7 +30,7 @@ pub(crate) struct Set {
     /// registry certificates when it starts
     #[arg(long, value_name = "on|off", hide_possible_values = true)]
     workstation_settings: Option<Sharing>,
-    /// Start a local machine, with its cluster, when you log in
+    /// Start a local machine and its cluster when you log in
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     #[arg(value_parser = crate::cli::go_bool)]
     autostart: Option<bool>,
@@ -38,8 +38,7 @@ pub(crate) struct Set {
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     #[arg(value_parser = crate::cli::go_bool)]
     ssh_agent: Option<bool>,
-    /// Open the ports that containers publish to other computers too, as a
-    /// local Docker does
+    /// Let other computers reach published container ports, as a local Docker does
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     #[arg(value_parser = crate::cli::go_bool)]
     lan_ports: Option<bool>,
@@ -51,7 +50,7 @@ pub(crate) struct Set {
     /// How long a local machine must be unused before it sleeps, or `never`
     #[arg(long, value_name = "DURATION")]
     sleep_after: Option<sleep_core::Delay>,
-    /// Restart the machine now, so that it has the new values
+    /// Restart the machine now to apply the new settings
     #[arg(long)]
     restart: bool,
     #[command(flatten)]

@@ -69,7 +69,7 @@ pub(crate) struct List {
     /// Names of machines [default: all]
     #[arg(value_name = "NAME")]
     machines: Vec<String>,
-    /// Print a table, or json
+    /// Output format: table or json
     #[arg(long, default_value = "table")]
     format: String,
 }
@@ -79,7 +79,7 @@ struct Remove {
     /// Name of the machine
     #[arg(value_name = "NAME")]
     machine: String,
-    /// Names of its snapshots
+    /// Names of the snapshots to remove
     #[arg(value_name = "SNAPSHOT", required = true)]
     snapshots: Vec<String>,
 }
@@ -92,7 +92,7 @@ pub(crate) struct Restore {
     machine: String,
     /// Name of the snapshot
     snapshot: String,
-    /// Stop the machine first if it runs, and start it again
+    /// If the machine is running, stop it first and start it again afterwards
     #[arg(long)]
     restart: bool,
 }

@@ -26,8 +26,7 @@ mod options;
 pub(crate) struct Ssh {
     /// Name of the machine, or USER@NAME [default: default]
     name: Option<String>,
-    /// Options of ssh such as -t, -A, -L or -R, then the command; without one,
-    /// a shell
+    /// Options for ssh (such as -t, -A, -L, -R), then a command [default: a shell]
     #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
     command: Vec<String>,
 }

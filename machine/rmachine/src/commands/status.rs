@@ -39,7 +39,7 @@ pub(crate) struct Status {
     /// Print a cluster's status as json
     #[arg(long, value_name = "json", requires = "cluster")]
     format: Option<String>,
-    /// Seconds that a daemon may take to answer
+    /// Seconds to wait for a daemon to respond
     #[arg(long, default_value_t = ANSWER_SECONDS, value_name = "SECONDS")]
     #[arg(value_parser = clap::value_parser!(u32).range(i64::from(ANSWER_SECONDS)..))]
     timeout: u32,

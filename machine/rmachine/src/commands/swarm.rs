@@ -16,7 +16,7 @@ const SERVICE_VARIABLE: &str = "SWARM_TOKEN_SERVICE";
 /// Arguments of `swarm`.
 #[derive(Debug, Args)]
 pub(crate) struct Swarm {
-    /// create, join, list or manage, with its flags; --help lists them
+    /// Command (create, join, list or manage) and its flags; see --help
     #[arg(trailing_var_arg = true, allow_hyphen_values = true, value_name = "COMMAND")]
     words: Vec<String>,
 }

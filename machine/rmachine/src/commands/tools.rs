@@ -25,10 +25,10 @@ use crate::commands::env::cluster_variables;
 /// Arguments of `fleetctl`, `kvctl` and `etcdctl`.
 #[derive(Debug, Args)]
 pub(crate) struct Tool {
-    /// Cluster to talk to [default: the only one]
+    /// Cluster to connect to [default: the only cluster]
     #[arg(long, value_name = "NAME")]
     cluster: Option<MachineName>,
-    /// Its command and flags; --help lists them
+    /// Command and flags to pass to the tool; --help lists them
     #[arg(trailing_var_arg = true, allow_hyphen_values = true, value_name = "COMMAND")]
     words: Vec<String>,
 }

@@ -44,10 +44,10 @@ pub(crate) struct Upgrade {
     /// repeat it for machines of both architectures
     #[arg(long, value_name = "IMAGE")]
     image: Vec<String>,
-    /// Seconds that each step of a machine may take
+    /// Seconds to wait for each step on a machine
     #[arg(long, default_value_t = READY_LIMIT.as_secs(), value_name = "SECONDS")]
     timeout: u64,
-    /// Try an image again that was rolled back before
+    /// Retry an image that was previously rolled back
     #[arg(long)]
     retry: bool,
     #[command(flatten)]

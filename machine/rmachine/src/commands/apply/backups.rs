@@ -20,7 +20,7 @@ pub(super) struct Keys {
     /// Time between backups, such as 12h, or off
     #[arg(long, value_parser = parse_every)]
     every: Option<Duration>,
-    /// Backups to keep on each manager, and in the bucket
+    /// Number of backups to keep on each manager and in the bucket
     #[arg(long)]
     keep: Option<usize>,
     /// Upload to s3://BUCKET/PREFIX

@@ -37,7 +37,7 @@ const CHOSEN: [&str; 4] = ["ssh-port", "engine-port", "program", "image"];
 pub(crate) struct Export {
     /// Name of the cluster
     name: MachineName,
-    /// Directory for cluster.yaml and the files that it names
+    /// Output directory for cluster.yaml and the files it refers to
     dir: PathBuf,
 }
 

@@ -27,7 +27,7 @@ enum Action {
     Add {
         /// Name of the cluster
         cluster: MachineName,
-        /// A free IPv4 address of the managers' network, outside the DHCP range
+        /// Unused IPv4 address on the managers' network, outside the DHCP range
         address: Ipv4Addr,
     },
     /// List floating addresses and the machines that hold them
@@ -42,7 +42,7 @@ enum Action {
     Rm {
         /// Name of the cluster
         cluster: MachineName,
-        /// One of its floating addresses
+        /// Floating address to remove
         address: Ipv4Addr,
     },
 }

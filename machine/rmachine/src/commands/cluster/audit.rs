@@ -17,7 +17,7 @@ use super::user::{date, duration, print_table};
 pub(super) struct Audit {
     /// Name of the cluster
     cluster: MachineName,
-    /// Only the entries of this user
+    /// Show only entries for this user
     #[arg(long, value_name = "NAME")]
     user: Option<String>,
     /// Show only entries newer than this, such as 2h or 7d

@@ -29,16 +29,16 @@ pub(super) struct Backups {
 
 #[derive(Debug, Subcommand)]
 enum Action {
-    /// Create the key of uploaded backups, and print its public half
+    /// Generate a key pair to encrypt uploaded backups, and print the public key
     Keygen {
-        /// File to create
+        /// File to write the private key to
         file: PathBuf,
     },
     /// Change the schedule or the bucket, and print the settings
     Set(Set),
     /// List the backups on the managers and in the bucket
     Ls(List),
-    /// Take a backup on each manager, and upload one
+    /// Take a backup on each manager, and upload one of the backups
     Now {
         /// Name of the cluster
         cluster: MachineName,
@@ -55,7 +55,7 @@ struct Set {
     /// Time between backups, such as 12h, or off
     #[arg(long, value_name = "DURATION", value_parser = parse_every)]
     every: Option<Duration>,
-    /// Backups to keep on each manager, and in the bucket
+    /// Number of backups to keep on each manager and in the bucket
     #[arg(long, value_name = "NUMBER")]
     keep: Option<usize>,
     /// Upload to s3://BUCKET/PREFIX, with the credentials in AWS_ACCESS_KEY_ID
@@ -67,7 +67,7 @@ struct Set {
     recipient: Option<String>,
     #[command(flatten)]
     provider: Provider,
-    /// Stop uploading; the bucket keeps what it has
+    /// Stop uploading backups; existing backups stay in the bucket
     #[arg(long, conflicts_with_all = ["to", "recipient", "endpoint", "region"])]
     no_upload: bool,
 }

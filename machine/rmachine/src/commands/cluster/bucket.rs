@@ -8,10 +8,10 @@ use machine_control::failure::Failure;
 /// Flags that name a provider of S3.
 #[derive(Debug, Args)]
 pub(super) struct Provider {
-    /// URL of the S3 server [default: the cluster's, or else AWS]
+    /// URL of the S3 server [default: the cluster's setting, or AWS]
     #[arg(long, value_name = "URL")]
     endpoint: Option<String>,
-    /// Region of the bucket [default: the cluster's, or else us-east-1]
+    /// Region of the bucket [default: the cluster's setting, or us-east-1]
     #[arg(long)]
     region: Option<String>,
 }

@@ -35,11 +35,11 @@ enum Action {
         #[arg(long, value_parser = ["json"])]
         format: Option<String>,
     },
-    /// Revoke certificates, and close their connections
+    /// Revoke certificates, and close the connections that use them
     Revoke {
         /// Name of the cluster
         cluster: MachineName,
-        /// An application, for all its certificates, or one serial number
+        /// Application name (revokes all its certificates) or certificate serial number
         #[arg(value_name = "NAME|SERIAL")]
         which: String,
     },

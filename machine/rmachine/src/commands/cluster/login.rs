@@ -15,10 +15,10 @@ pub(super) struct Login {
     /// Token from `cluster user add`
     #[arg(env = "RMACHINE_TOKEN", hide_env_values = true)]
     token: String,
-    /// Name of the cluster on this workstation [default: as in the token]
+    /// Name for the cluster on this workstation [default: the name in the token]
     #[arg(long)]
     name: Option<MachineName>,
-    /// Replace the credential of another user, or of a former CA
+    /// Replace a saved credential that belongs to another user or a previous CA
     #[arg(long, short)]
     force: bool,
 }

@@ -24,7 +24,7 @@ pub(super) struct Port {
 enum Action {
     /// Open ports on all machines of a cluster
     Add(Change),
-    /// List open ports, and warn of published ones that are closed
+    /// List open ports, and warn about published ports that are closed
     Ls {
         /// Name of the cluster
         cluster: MachineName,
@@ -40,10 +40,10 @@ enum Action {
 struct Change {
     /// Name of the cluster
     cluster: MachineName,
-    /// PORT[-PORT][/udp]
+    /// Ports or port ranges, as PORT[-PORT][/udp]
     #[arg(value_name = "PORT", required = true)]
     ports: Vec<Ports>,
-    /// Only for these addresses or networks [default: all]
+    /// Apply only to these source addresses or networks [default: all]
     #[arg(long, value_name = "NETWORK", value_delimiter = ',')]
     from: Vec<Source>,
 }

@@ -19,7 +19,7 @@ const STATE_LIMIT: Duration = Duration::from_secs(10);
 pub(super) struct Start {
     /// Name of the cluster
     name: MachineName,
-    /// Seconds that each step of a machine may take
+    /// Seconds to wait for each step on a machine
     #[arg(long, default_value_t = READY_LIMIT.as_secs(), value_name = "SECONDS")]
     timeout: u64,
 }

@@ -25,7 +25,7 @@ pub(super) struct User {
 
 #[derive(Debug, Subcommand)]
 enum Action {
-    /// Add a user, and print its token for `cluster login`
+    /// Add a user, and print their token for `cluster login`
     Add(Add),
     /// List users
     Ls {
@@ -35,7 +35,7 @@ enum Action {
         #[arg(long, value_parser = ["json"])]
         format: Option<String>,
     },
-    /// End a user's access, and close its connections
+    /// Revoke a user's access, and close their connections
     Rm {
         /// Name of the cluster
         cluster: MachineName,
@@ -50,16 +50,16 @@ struct Add {
     cluster: MachineName,
     /// Name of the user
     user: String,
-    /// read, deploy or admin
+    /// Role of the user: read, deploy or admin
     #[arg(long, default_value = "read")]
     role: Role,
-    /// Let the token log in any number of times, for a CI job's variable
+    /// Make the login token reusable, so that it can be stored in a CI variable
     #[arg(long)]
     ci: bool,
-    /// How long the credential stays valid while it is not used
+    /// Expire the credential after it has been unused for this long
     #[arg(long, default_value = "90d", value_name = "DURATION", value_parser = duration)]
     expires: Duration,
-    /// Kubernetes namespace of the role deploy [default: the user's name]
+    /// Kubernetes namespace that the deploy role can edit [default: the user's name]
     #[arg(long, value_name = "NAME")]
     namespace: Option<String>,
 }

@@ -24,21 +24,19 @@ pub(crate) struct Create {
     /// Names of the new machines
     #[arg(value_name = "NAME", required = true)]
     pub(super) names: Vec<String>,
-    /// What creates the machine: see `rmachine driver ls`; with --help, list
-    /// only its flags
+    /// Driver to use (see `rmachine driver ls`); add --help to list only its flags
     #[arg(long, short, default_value = drivers::default_name(), env = "MACHINE_DRIVER")]
     pub(crate) driver: String,
-    /// CPU architecture: amd64 or arm64 [default: this workstation's, or that
-    /// of the image or the server]
+    /// CPU architecture: amd64 or arm64 [default: same as workstation, image or server]
     #[arg(long)]
     pub(super) arch: Option<Arch>,
-    /// Run rmachine's own image: it replaces the Linux that the server has
+    /// Replace the server's Linux system with rmachine's host image
     #[arg(long)]
     pub(super) hostos: bool,
-    /// Disk that --hostos erases [default: that of the server's system]
+    /// Disk that --hostos erases [default: the server's system disk]
     #[arg(long, value_name = "DEVICE", requires = "hostos")]
     pub(super) hostos_disk: Option<String>,
-    /// Image that --hostos installs [default: vm or metal, by the hardware]
+    /// Image that --hostos installs [default: vm or metal, depending on the hardware]
     #[arg(long, value_name = "DIR|ID", requires = "hostos")]
     pub(super) hostos_image: Option<String>,
     /// Let --hostos erase the disk of an existing server without asking
@@ -46,14 +44,13 @@ pub(crate) struct Create {
     pub(super) yes: bool,
     #[command(flatten)]
     pub(crate) resources: Resources,
-    /// Ignition, Butane or cloud-config file to merge into the machine's own
+    /// Ignition, Butane or cloud-config file to merge into the machine's config
     #[arg(long, value_name = "FILE")]
     pub(crate) ignition: Option<PathBuf>,
-    /// Directory of a Butane config's local files [default: the config's]
+    /// Directory for a Butane config's local files [default: the config's directory]
     #[arg(long, value_name = "DIR", requires = "ignition")]
     pub(super) files_dir: Option<PathBuf>,
-    /// Directory of this workstation that containers can mount too, as
-    /// DIR[:PATH][:ro] [env: RMACHINE_MOUNT]
+    /// Share a local directory with containers: DIR[:PATH][:ro] [env: RMACHINE_MOUNT]
     #[arg(long, value_name = "DIR")]
     pub(crate) mount: Vec<String>,
     /// Whether a local machine gets this workstation's proxy settings, CAs and
@@ -71,18 +68,17 @@ pub(crate) struct Create {
     /// [default: 5m]
     #[arg(long, value_name = "DURATION")]
     pub(super) sleep_after: Option<sleep_core::Delay>,
-    /// Seconds that each step of a machine may take
+    /// Seconds to wait for each step on a machine
     #[arg(long, visible_alias = "qemu-ready-timeout", default_value_t = READY_LIMIT.as_secs())]
     #[arg(value_name = "SECONDS")]
     pub(crate) timeout: u64,
     /// Additional name or address for the machine's certificate
     #[arg(long, value_name = "NAME")]
     pub(crate) tls_san: Vec<String>,
-    /// Add the machines to this cluster: one network, one kv, one fleet
+    /// Add the machines to this cluster, sharing its network, key-value store and fleet
     #[arg(long, value_name = "NAME")]
     pub(super) cluster: Option<MachineName>,
-    /// How many of the new machines are managers, from the first; the others
-    /// become workers [default: all]
+    /// Make the first COUNT new machines managers and the rest workers [default: all]
     #[arg(long, value_name = "COUNT")]
     pub(super) managers: Option<usize>,
     /// How the first machines of the cluster find each other: token://ID,
@@ -90,14 +86,16 @@ pub(crate) struct Create {
     /// rmachine]
     #[arg(long, value_name = "URL", requires = "cluster")]
     discovery: Option<String>,
-    /// Address at which other members reach a machine that is not on the
-    /// cluster's switch: public, private or an IPv4 address
-    /// [default: public; in a cluster's own network, and for Kubernetes behind
-    /// NAT, private]
+    /// Address that other members use to reach the machine: public, private or IPv4
+    ///
+    /// Applies to machines that are not on the cluster's virtual switch. The default is
+    /// public, except in a cluster's own network and for Kubernetes behind NAT, where
+    /// it is private.
     #[arg(long, value_name = "ADDRESS", requires = "cluster")]
     pub(crate) cluster_address: Option<PeerAddress>,
-    /// Run Kubernetes on the cluster, and point kubectl and docker to it;
-    /// machines then get 2G of memory by default
+    /// Run Kubernetes on the cluster, and point kubectl and docker at the cluster
+    ///
+    /// With this flag, machines get 2G of memory by default.
     #[arg(long, help_heading = "Kubernetes")]
     pub(super) kubernetes: bool,
     #[command(flatten)]
@@ -115,14 +113,13 @@ pub(crate) struct Create {
 #[derive(Debug, Args)]
 #[command(next_help_heading = "Engine")]
 struct Engine {
-    /// Setting of the engine
+    /// Set an engine option
     #[arg(long, value_name = "KEY=VALUE")]
     engine_opt: Vec<String>,
-    /// Variable in the engine's environment; NAME alone takes the value from
-    /// this shell
+    /// Set an engine environment variable; NAME alone uses this shell's value
     #[arg(long, value_name = "NAME[=VALUE]", value_parser = super::engine::variable)]
     engine_env: Vec<String>,
-    /// Label of the engine
+    /// Set an engine label
     #[arg(long, value_name = "KEY=VALUE")]
     engine_label: Vec<String>,
     /// Registry to use without TLS
@@ -134,7 +131,7 @@ struct Engine {
     /// Storage driver of the engine
     #[arg(long, value_name = "NAME")]
     engine_storage_driver: Option<String>,
-    /// Refused: the engine is part of the image
+    /// Not supported: the engine is part of the host image
     #[arg(long, hide = true, env = "MACHINE_DOCKER_INSTALL_URL")]
     engine_install_url: Option<String>,
 }
@@ -145,22 +142,22 @@ struct Swarm {
     /// Join a cluster
     #[arg(long)]
     swarm: bool,
-    /// Join a cluster, and set its strategy
+    /// Join a cluster, and set its scheduling strategy
     #[arg(long)]
     swarm_master: bool,
-    /// Where the machines of the cluster find each other
+    /// Discovery URL that the cluster's machines use to find each other
     #[arg(long, value_name = "URL")]
     swarm_discovery: Option<String>,
-    /// spread, binpack or random
+    /// Scheduling strategy: spread, binpack or random
     #[arg(long, default_value = "spread", value_name = "NAME")]
     swarm_strategy: String,
-    /// Setting of the master
+    /// Option for the Swarm master
     #[arg(long, value_name = "KEY=VALUE", hide = true)]
     swarm_opt: Vec<String>,
-    /// Setting of a member
+    /// Option for a Swarm member
     #[arg(long, value_name = "KEY=VALUE", hide = true)]
     swarm_join_opt: Vec<String>,
-    /// Where the master listens
+    /// Address that the Swarm master listens on
     #[arg(long, default_value = "tcp://0.0.0.0:3376", hide = true)]
     swarm_host: String,
     /// Address to announce
@@ -169,7 +166,7 @@ struct Swarm {
     /// Image of classic Swarm's agent
     #[arg(long, default_value = "swarm:latest", hide = true, env = "MACHINE_SWARM_IMAGE")]
     swarm_image: String,
-    /// Classic Swarm's unfinished features
+    /// Enable classic Swarm's experimental features
     #[arg(long, hide = true)]
     swarm_experimental: bool,
 }

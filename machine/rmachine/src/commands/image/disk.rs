@@ -24,21 +24,22 @@ pub(super) struct Disk {
     /// Host image: a directory, or an id or version from `image ls`
     #[arg(long)]
     image: Option<String>,
-    /// CPU architecture: amd64 or arm64 [default: this workstation's, or that
-    /// of the image]
+    /// CPU architecture: amd64 or arm64 [default: same as the workstation or image]
     #[arg(long)]
     arch: Option<Arch>,
-    /// Size of the disk in MB, or with a unit [default: 1 GiB; a box: 20 GiB]
+    /// Disk size, in MB or with a unit [default: 1 GiB, or 20 GiB for a Vagrant box]
     #[arg(long, value_name = "MB", value_parser = size::megabytes)]
     size: Option<u64>,
     /// Ignition, Butane or cloud-config file for the first boot
     #[arg(long, value_name = "FILE")]
     ignition: Option<PathBuf>,
-    /// Directory of a Butane config's local files [default: the config's]
+    /// Directory for a Butane config's local files [default: the config's directory]
     #[arg(long, value_name = "DIR", requires = "ignition")]
     files_dir: Option<PathBuf>,
-    /// Cloud to fetch the config from: aws, digitalocean, hetzner or
-    /// openstack; qemu or metal for none [default: detected]
+    /// Cloud platform to fetch the config from [default: detected]
+    ///
+    /// Use aws, digitalocean, hetzner or openstack. With qemu or metal, no config is
+    /// fetched from a cloud.
     #[arg(long, value_name = "NAME")]
     platform: Option<String>,
     /// Add a kernel argument

@@ -21,11 +21,10 @@ pub(super) struct Installer {
     /// [default: the metal image]
     #[arg(long)]
     image: Option<String>,
-    /// CPU architecture: amd64 or arm64 [default: this workstation's, or that
-    /// of the image]
+    /// CPU architecture: amd64 or arm64 [default: same as the workstation or image]
     #[arg(long)]
     arch: Option<Arch>,
-    /// Add a kernel argument, which installed computers keep
+    /// Add a kernel argument to both the installer and the installed system
     #[arg(long, value_name = "ARGUMENT")]
     append_karg: Vec<String>,
     /// Replace the file if it exists

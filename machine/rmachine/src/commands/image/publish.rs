@@ -24,27 +24,28 @@ const LOCK_TIMEOUT: Duration = Duration::from_secs(60);
 /// Flags of `image publish`.
 #[derive(Debug, Args)]
 pub(super) struct Publish {
-    /// Directory of the release source; any web server can serve it
+    /// Directory to publish releases in; any web server can serve it
     dir: PathBuf,
     /// Channel to change
     #[arg(long, default_value = "stable", value_name = "NAME")]
     channel: String,
-    /// Private key to sign with; repeat it while a key is being replaced
-    /// [default: that of `image keys`]
+    /// Private key to sign with [default: the signing key from `image keys`]
+    ///
+    /// Repeat this flag to sign with several keys during a key rotation.
     #[arg(long, value_name = "FILE", env = "RMACHINE_SIGNING_KEY", hide_env_values = true)]
     key: Vec<PathBuf>,
     #[command(flatten)]
     addition: Addition,
-    /// Permanently forbid machines to install anything older
+    /// Permanently prevent machines from installing anything older than this version
     #[arg(long, value_name = "VERSION")]
     minimum_version: Option<Version>,
-    /// Let the index expire after so many days
+    /// Number of days until the release index expires
     #[arg(long, value_name = "DAYS", value_parser = clap::value_parser!(u32).range(1..))]
     valid_days: Option<u32>,
-    /// Stop offering this version, and add none
+    /// Withdraw this version instead of adding a release
     #[arg(long, value_name = "VERSION", conflicts_with = "Addition")]
     withdraw: Option<Version>,
-    /// Sign the index again, and add no release
+    /// Sign the release index again without adding a release
     #[arg(long, conflicts_with = "Addition")]
     renew: bool,
 }
@@ -54,17 +55,16 @@ struct Addition {
     /// Host image: a directory, or an id or version from `image ls`
     #[arg(long)]
     image: Option<String>,
-    /// CPU architecture: amd64 or arm64 [default: this workstation's, or that
-    /// of the image]
+    /// CPU architecture: amd64 or arm64 [default: same as the workstation or image]
     #[arg(long)]
     arch: Option<Arch>,
-    /// Publish it as this version [default: its own]
+    /// Version to publish the image as [default: the image's version]
     #[arg(long = "version", value_name = "VERSION")]
     as_version: Option<Version>,
-    /// Spread the update over so many hours
+    /// Number of hours to spread the rollout over
     #[arg(long, value_name = "HOURS")]
     rollout_hours: Option<u32>,
-    /// Machines must run this release before any later one
+    /// Require machines to run this release before any later release
     #[arg(long)]
     barrier: bool,
     /// Add disk.qcow2.gz, for clouds that import images by URL

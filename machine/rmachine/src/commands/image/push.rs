@@ -35,16 +35,16 @@ type Archives = Mutex<BTreeMap<Vec<String>, Arc<Saved>>>;
 /// Flags of `image push`.
 #[derive(Debug, Args)]
 pub(crate) struct Push {
-    /// Container images, as `docker images` names them
+    /// Container images to push, as listed by `docker images`
     #[arg(value_name = "IMAGE", required = true)]
     images: Vec<String>,
-    /// To all machines of this cluster
+    /// Push to all machines in this cluster
     #[arg(long, value_name = "NAME", required_unless_present = "machines")]
     cluster: Option<String>,
-    /// To this machine; may be repeated
+    /// Push to this machine; may be repeated
     #[arg(long = "machine", value_name = "NAME")]
     machines: Vec<String>,
-    /// Seconds that the transfer to a machine may take
+    /// Seconds to wait for the transfer to each machine
     #[arg(long, default_value_t = 1800, value_name = "SECONDS")]
     timeout: u64,
 }

@@ -16,10 +16,10 @@ pub(super) struct Leases {
     /// Addresses to lease with --listen [default: .10 to .250]
     #[arg(long, value_name = "FIRST-LAST", value_parser = range, requires = "listen", conflicts_with = "proxy")]
     range: Option<RangeInclusive<Ipv4Addr>>,
-    /// Gateway in those leases [default: this workstation's]
+    /// Gateway for DHCP clients [default: this workstation's gateway]
     #[arg(long, value_name = "ADDRESS", requires = "listen", conflicts_with = "proxy")]
     gateway: Option<Ipv4Addr>,
-    /// Name server in those leases; repeatable [default: this workstation's]
+    /// DNS server for DHCP clients; may be repeated [default: same as this workstation]
     #[arg(long, value_name = "ADDRESS", requires = "listen", conflicts_with = "proxy")]
     dns: Vec<Ipv4Addr>,
 }
@@ -66,9 +66,9 @@ pub(super) fn check_reachable(cluster: &Cluster) -> Result<(), Failure> {
 /// Arguments of `pxe open-ports`, as [`Sockets::open`] passes them to sudo.
 #[derive(Debug, Args)]
 pub(super) struct OpenPorts {
-    /// Address to listen at
+    /// Address to listen on
     address: Ipv4Addr,
-    /// Port of HTTP
+    /// HTTP port
     http_port: u16,
     /// Unix socket that receives the ports
     receiver: PathBuf,

@@ -33,16 +33,16 @@ pub(super) struct Try {
     /// Approve the machine at once
     #[arg(long)]
     approve: bool,
-    /// Approve it, under this name
+    /// Approve the machine and give it this name
     #[arg(long, value_name = "NAME")]
     name: Option<MachineName>,
-    /// Its hardware address [default: a new one]
+    /// Hardware address of the machine [default: a new address]
     #[arg(long)]
     mac: Option<Mac>,
-    /// Its memory, as 512M or 2G
+    /// Amount of memory, such as 512M or 2G
     #[arg(long, default_value = "1G", value_name = "SIZE", value_parser = mebibytes)]
     memory: u32,
-    /// Its CPU architecture: amd64 or arm64 [default: this workstation's]
+    /// CPU architecture: amd64 or arm64 [default: same as this workstation]
     #[arg(long, default_value_t = Arch::NATIVE, hide_default_value = true)]
     arch: Arch,
 }

@@ -21,16 +21,16 @@ pub(super) const STATE_LIMIT: Duration = Duration::from_secs(10);
 #[derive(Debug, Default, PartialEq, Eq, Args)]
 #[command(next_help_heading = "Engine (restarts the engine; containers keep running)")]
 pub(super) struct EngineFlags {
-    /// Set an option of the engine, or add to one that is a list
+    /// Set an engine option, or add a value to a list option
     #[arg(long, value_name = "KEY=VALUE")]
     engine_opt: Vec<String>,
     /// Remove an option, or one of its values
     #[arg(long, value_name = "KEY[=VALUE]")]
     engine_opt_rm: Vec<String>,
-    /// Set a variable of the engine; NAME alone takes the value from this shell
+    /// Set an engine environment variable; NAME alone uses this shell's value
     #[arg(long, value_name = "NAME[=VALUE]", value_parser = variable)]
     engine_env: Vec<String>,
-    /// Remove a variable
+    /// Remove an engine environment variable
     #[arg(long, value_name = "NAME")]
     engine_env_rm: Vec<String>,
     /// Set a label of the engine
@@ -39,7 +39,7 @@ pub(super) struct EngineFlags {
     /// Remove a label
     #[arg(long, value_name = "KEY")]
     engine_label_rm: Vec<String>,
-    /// Add a registry that needs no valid TLS
+    /// Add a registry that can be used without valid TLS
     #[arg(long, value_name = "HOST")]
     engine_insecure_registry: Vec<String>,
     /// Remove an insecure registry

@@ -12,13 +12,13 @@ use crate::commands::create::size;
 
 #[derive(Debug, Args)]
 pub(super) struct ResourceFlags {
-    /// Memory, as 2G or 1536M; a plain number counts in MiB
+    /// Amount of memory, such as 2G or 1536M; a number without a unit is in MiB
     #[arg(long, alias = "qemu-memory", value_name = "SIZE", value_parser = size::mebibytes)]
     memory: Option<u32>,
     /// Number of virtual CPUs
     #[arg(long, aliases = ["cpu", "qemu-cpu-count"], value_name = "COUNT")]
     cpus: Option<u32>,
-    /// State disk, as 40G; it can only grow
+    /// Size of the state disk, such as 40G; the disk can only grow
     #[arg(long, alias = "qemu-disk-size", value_name = "SIZE", value_parser = size::megabytes)]
     disk: Option<u64>,
 }

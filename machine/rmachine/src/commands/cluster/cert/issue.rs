@@ -32,13 +32,13 @@ pub(super) struct Issue {
     /// Name of the application
     #[arg(value_parser = application_name)]
     name: String,
-    /// Keys that it may read and write, such as /service/db/
+    /// Key prefix that the application can read and write, such as /service/db/
     #[arg(long)]
     prefix: ApplicationPrefix,
     /// Days until the certificate expires
     #[arg(long, default_value_t = 365, value_parser = clap::value_parser!(u16).range(1..=3650))]
     days: u16,
-    /// Write cert.pem, key.pem, ca.pem and endpoints here
+    /// Directory to write cert.pem, key.pem, ca.pem and endpoints to
     #[arg(long, short, value_name = "DIR")]
     output: Option<PathBuf>,
 }
