@@ -38,7 +38,7 @@ pub(crate) struct Global {
     /// Reach fleetd by ssh through this host
     #[arg(long, env = "FLEETCTL_TUNNEL", value_name = "HOST[:PORT]", global = true, hide_env = true)]
     pub(crate) tunnel: Option<String>,
-    /// User of ssh
+    /// SSH user name
     #[arg(long, env = "FLEETCTL_SSH_USERNAME", default_value = "core", value_name = "USER")]
     #[arg(global = true, hide_env = true)]
     pub(crate) ssh_username: String,
@@ -50,7 +50,7 @@ pub(crate) struct Global {
     #[arg(long, env = "FLEETCTL_STRICT_HOST_KEY_CHECKING", default_value = "true", value_name = "BOOL")]
     #[arg(action = clap::ArgAction::Set, global = true, hide_env = true, hide_possible_values = true)]
     pub(crate) strict_host_key_checking: bool,
-    /// Known host keys of ssh
+    /// File of known SSH host keys
     #[arg(long, env = "FLEETCTL_KNOWN_HOSTS_FILE", value_name = "FILE", global = true, hide_env = true)]
     #[arg(value_hint = ValueHint::FilePath)]
     pub(crate) known_hosts_file: Option<String>,
@@ -58,7 +58,7 @@ pub(crate) struct Global {
     #[arg(long, env = "FLEETCTL_REQUEST_TIMEOUT", default_value = "3", value_name = "SECONDS")]
     #[arg(global = true, hide_env = true)]
     pub(crate) request_timeout: f64,
-    /// Print a table or json
+    /// Print as table or json
     #[arg(long, value_enum, default_value_t = Format::Table, global = true, hide_possible_values = true)]
     pub(crate) format: Format,
     /// Kept for old scripts: the API is always used
@@ -67,7 +67,7 @@ pub(crate) struct Global {
     /// Kept for old scripts: fleetd knows its prefix
     #[arg(long, env = "FLEETCTL_ETCD_KEY_PREFIX", hide = true, global = true)]
     pub(crate) etcd_key_prefix: Option<String>,
-    /// Kept for old scripts: the API is no experiment
+    /// Kept for old scripts: the API is no longer experimental
     #[arg(long, hide = true, global = true, num_args = 0..=1, default_missing_value = "true", require_equals = true)]
     pub(crate) experimental_api: Option<String>,
     /// Ignored; kept for old scripts
@@ -138,7 +138,7 @@ pub(crate) enum Action {
     Remove(RemoveArgs),
     /// Stop and start units, one at a time
     Restart(Units),
-    /// Run this many instances of a template
+    /// Set the number of instances of a template
     Scale(ScaleArgs),
     /// Open a shell or run a command on a machine
     Ssh(SshArgs),
@@ -245,7 +245,7 @@ pub(crate) struct ListArgs {
 pub(crate) struct JournalArgs {
     /// Name of the unit; `web@` or a pattern merges the journals of several
     pub(crate) unit: String,
-    /// How many lines
+    /// Number of lines to show
     #[arg(long, default_value = "10", value_name = "N")]
     pub(crate) lines: u32,
     /// Follow the journal
@@ -254,7 +254,7 @@ pub(crate) struct JournalArgs {
     /// Output format, as for journalctl
     #[arg(long, default_value = "short", value_name = "FORM")]
     pub(crate) output: String,
-    /// Machine, for units that run on several
+    /// Machine to read from, if the unit runs on several
     #[arg(long, value_name = "MACHINE")]
     pub(crate) machine: Option<String>,
     /// Kept for old scripts: the journal comes through the API
@@ -289,19 +289,19 @@ pub(crate) struct EventsArgs {
 pub(crate) struct ScaleArgs {
     /// The template, `name@` or `name@.service`
     pub(crate) template: String,
-    /// How many instances are to run
+    /// Number of instances to run
     pub(crate) instances: u32,
 }
 
 #[derive(Args)]
 pub(crate) struct UpdateArgs {
-    /// File of the template, `web@.service`, or its name
+    /// Template file, such as `web@.service`, or template name
     #[arg(value_hint = ValueHint::FilePath)]
     pub(crate) unit: String,
     /// Roll back to the previous version of the template
     #[arg(long)]
     pub(crate) rollback: bool,
-    /// Stop when an instance does not run after this many seconds
+    /// Abort if an instance is not running after this many seconds
     #[arg(long, default_value = "120", value_name = "SECONDS")]
     pub(crate) wait: u64,
 }
@@ -320,7 +320,7 @@ pub(crate) struct SshArgs {
     /// Forward the ssh agent
     #[arg(short = 'A', long)]
     pub(crate) forward_agent: bool,
-    /// Port of ssh on the machine
+    /// SSH port of the machine
     #[arg(long, default_value = "22", value_name = "PORT")]
     pub(crate) ssh_port: u16,
 }
@@ -346,7 +346,7 @@ pub(crate) struct InitArgs {
 
 #[derive(Args)]
 pub(crate) struct DiscoverArgs {
-    /// The settings, which the config of `rmachine discovery config` installs
+    /// Settings file, installed by the config from `rmachine discovery config`
     pub(crate) file: std::path::PathBuf,
 }
 
@@ -377,20 +377,20 @@ pub(crate) struct JoinArgs {
 
 #[derive(Args)]
 pub(crate) struct LeaveArgs {
-    /// Where the certificates are; they are removed
+    /// Directory of the certificates, which are deleted on leaving
     #[arg(long, default_value = IDENTITY_DIR, value_name = "DIR")]
     pub(crate) dir: std::path::PathBuf,
     /// Id of the machine instead of the one in its certificate
     #[arg(long)]
     pub(crate) id: Option<String>,
-    /// Give up after this many seconds, and stay
+    /// Give up after this many seconds and stay in the cluster
     #[arg(long, default_value = "120", value_name = "SECONDS")]
     pub(crate) timeout: u64,
 }
 
 #[derive(Args)]
 pub(crate) struct RemoveArgs {
-    /// Name, address or id of the machine; the whole id if it is lost
+    /// Name, address or id of the machine; a lost machine needs its full id
     pub(crate) machine: String,
     /// Remove the machine even if it is alive
     #[arg(long)]
@@ -399,13 +399,13 @@ pub(crate) struct RemoveArgs {
 
 #[derive(Args)]
 pub(crate) struct TokenArgs {
-    /// Role that it grants: worker or manager
+    /// Role that the token grants: worker or manager
     #[arg(default_value = "worker")]
     pub(crate) role: String,
     /// Create a new token; the old one becomes invalid
     #[arg(long)]
     pub(crate) rotate: bool,
-    /// How long the new one is valid, for example 24h; for ever by default
+    /// Lifetime of the new token, for example 24h; unlimited by default
     #[arg(long, value_name = "TIME")]
     pub(crate) expires: Option<String>,
 }

@@ -24,7 +24,7 @@ pub(crate) struct Cli {
     /// Directory of the sockets shared with the engine for swarm mode [default: /run/docker/swarm]
     #[arg(long, value_name = "DIR", env = "FLEET_SWARM_DIRECTORY")]
     pub(crate) swarm_directory: Option<PathBuf>,
-    /// Refuse units that workers submit, also while there are no secrets
+    /// Refuse units submitted by workers, even if the cluster has no secrets
     #[arg(long, env = "FLEET_NO_WORKER_UNITS")]
     pub(crate) no_worker_units: bool,
     /// For the engine: run the standalone node whose state is in this directory
@@ -36,7 +36,9 @@ pub(crate) struct Cli {
     /// For kv.service: update the store's rules in this directory, and exit
     #[arg(long, hide = true)]
     pub(crate) upgrade_store_rules: Option<PathBuf>,
-    /// For rmachine: take this machine's address and then those of the managers, and restart the services
+    /// For rmachine: apply new addresses and restart the services
+    ///
+    /// List this machine's address first, then the managers' addresses.
     #[arg(long, hide = true, value_delimiter = ',')]
     pub(crate) relocate: Vec<std::net::Ipv4Addr>,
 }

@@ -34,38 +34,38 @@ pub use soak::{Soak as Siege, SoakError as SiegeError, soak as siege};
 /// The error type of the benchmarks that only the command line runs.
 type AnyError = Box<dyn std::error::Error + Send + Sync>;
 
-/// Load an etcd or kvd and print one line of figures
+/// Benchmark etcd or kvd and print the results on one line
 #[derive(Parser)]
 #[command(name = "kv-bench")]
 struct Args {
     /// Endpoints, comma separated
     #[arg(long, default_value = "http://127.0.0.1:2379")]
     endpoints: String,
-    /// Connections; each goes to the next endpoint
+    /// Number of connections, spread evenly over the endpoints
     #[arg(long, default_value_t = 16)]
     conns: usize,
     /// Print the comparison as one JSON object
     #[arg(long)]
     json: bool,
-    /// Compare only the writes of three members
+    /// Compare only writes to a three-member cluster
     #[arg(long)]
     writes: bool,
-    /// Compare only a Kubernetes API server on each, or that too with --writes
+    /// Compare only the Kubernetes API server workload; can be combined with --writes
     #[arg(long)]
     kubernetes: bool,
-    /// Rounds of the comparison
+    /// Number of rounds in the comparison
     #[arg(long, default_value_t = 3)]
     rounds: usize,
-    /// Seconds of each load of the comparison
+    /// Seconds to run each workload in the comparison
     #[arg(long, default_value_t = 3.0)]
     secs: f64,
-    /// Keys of the comparison's test of memory and restart; 0 leaves it out
+    /// Number of keys in the comparison's memory and restart test; 0 skips the test
     #[arg(long, default_value_t = 1_000_000)]
     keys: usize,
-    /// etcd's program
+    /// Path of the etcd binary
     #[arg(long, alias = "elder", default_value = "etcd", overrides_with = "etcd")]
     etcd: String,
-    /// Our program [default: kvd beside this one]
+    /// Path of the kvd binary [default: kvd in the same directory as kv-bench]
     #[arg(long)]
     ours: Option<String>,
     #[command(subcommand)]
@@ -74,14 +74,14 @@ struct Args {
 
 #[derive(Subcommand)]
 enum Kind {
-    /// Puts of 256 bytes to random keys
+    /// Write 256-byte values to random keys
     Put {
         #[arg(long, default_value_t = 1)]
         clients: usize,
         #[arg(long, default_value_t = 5.0)]
         secs: f64,
     },
-    /// Gets of random keys; run put first
+    /// Read random keys; run put first
     Get {
         #[arg(long, default_value_t = 64)]
         clients: usize,
@@ -90,43 +90,45 @@ enum Kind {
         #[arg(long)]
         serializable: bool,
     },
-    /// Keep-alives of as many leases as clients
+    /// Send lease keep-alives, with one lease per client
     Lease {
         #[arg(long, default_value_t = 64)]
         clients: usize,
         #[arg(long, default_value_t = 5.0)]
         secs: f64,
     },
-    /// Watchers of one key; figures are from each put to its last delivery
+    /// Watch one key, and measure the time until each put reaches the last watcher
     Watch {
         #[arg(long, default_value_t = 1000)]
         clients: usize,
         #[arg(long, default_value_t = 5.0)]
         secs: f64,
     },
-    /// Distinct keys of 64 bytes, a hundred in a transaction
+    /// Write distinct keys with 64-byte values, 100 per transaction
     Fill {
         #[arg(long, default_value_t = 1_000_000)]
         keys: usize,
     },
-    /// Three members of ours under steady writes of 1 KiB; fails when one falls or they differ afterwards
+    /// Soak-test three kvd members with steady 1 KiB writes
+    ///
+    /// Fails if a member goes down, or if the members' data differs afterwards.
     #[command(alias = "siege")]
     Soak {
         #[arg(long, default_value_t = 600)]
         secs: u64,
-        /// Writes a second at most
+        /// Maximum number of writes per second
         #[arg(long, default_value_t = 16_000)]
         rate: u64,
         #[arg(long, default_value_t = 256)]
         clients: u64,
     },
-    /// Fills a member of ours; then restart, backup, defragmentation and a new member, under writes
+    /// Fill a kvd, then test restart, backup, defrag and adding a member under writes
     Large {
         /// Gigabytes of data; needs three times as much disk space
         #[arg(long, default_value_t = 8.0)]
         gigabytes: f64,
     },
-    /// Three members of ours with watchers of one key; fails when one misses an event
+    /// Watch one key on three kvd members; fail if a watcher misses an event
     Watchers {
         #[arg(long, default_value_t = 10_000)]
         clients: usize,

@@ -44,7 +44,7 @@ pub struct Flags {
     /// Path of the data directory [default: NAME.etcd]
     #[arg(long, env = "ETCD_DATA_DIR")]
     pub(crate) data_dir: Option<String>,
-    /// Path of a directory of its own for the log
+    /// Path of a separate directory for the write-ahead log
     #[arg(long, env = "ETCD_WAL_DIR")]
     pub(crate) wal_dir: Option<String>,
     /// URLs to listen on for members
@@ -53,13 +53,13 @@ pub struct Flags {
     /// URLs to listen on for clients [default: http://localhost:2379]
     #[arg(long, env = "ETCD_LISTEN_CLIENT_URLS")]
     pub(crate) listen_client_urls: Option<String>,
-    /// URLs to listen on for plain HTTP and JSON only; the client URLs then take gRPC only
+    /// URLs to serve only HTTP and JSON on; the client URLs then serve only gRPC
     #[arg(long, env = "ETCD_LISTEN_CLIENT_HTTP_URLS", default_value = "")]
     pub(crate) listen_client_http_urls: String,
     /// More URLs to serve /metrics and /health on
     #[arg(long, env = "ETCD_LISTEN_METRICS_URLS", default_value = "")]
     pub(crate) listen_metrics_urls: String,
-    /// This member's peer URLs, as the others reach them
+    /// Peer URLs at which other members can reach this member
     #[arg(long, env = "ETCD_INITIAL_ADVERTISE_PEER_URLS", default_value = PEER)]
     pub(crate) initial_advertise_peer_urls: String,
     /// This member's client URLs, as clients reach them [default: http://localhost:2379]
@@ -71,7 +71,7 @@ pub struct Flags {
     /// Whether the cluster is `new` or `existing`
     #[arg(long, env = "ETCD_INITIAL_CLUSTER_STATE", default_value = "new")]
     pub(crate) initial_cluster_state: String,
-    /// Keeps clusters with the same members apart
+    /// Token that distinguishes this cluster from others with the same members
     #[arg(long, env = "ETCD_INITIAL_CLUSTER_TOKEN", default_value = "etcd-cluster")]
     pub(crate) initial_cluster_token: String,
     /// Where to find the other initial members: http://HOST/TOKEN, token://HOST/ID or file:///PATH
@@ -83,13 +83,15 @@ pub struct Flags {
     /// Suffix of the SRV name: `_etcd-server-NAME._tcp`
     #[arg(long, env = "ETCD_DISCOVERY_SRV_NAME", value_name = "NAME", default_value = "")]
     pub(crate) discovery_srv_name: String,
-    /// Bootstrap the cluster with the data of a saved snapshot; all initial members must be given the same
+    /// Bootstrap the cluster from this snapshot; use the same on all initial members
     #[arg(long, env = "ETCD_INITIAL_SNAPSHOT")]
     pub(crate) initial_snapshot: Option<String>,
-    /// Continue as the only member, with all data: for when the quorum is permanently lost
+    /// Restart as a one-member cluster with all data, after permanent loss of quorum
     #[arg(long, env = "ETCD_FORCE_NEW_CLUSTER", default_value_t = false, num_args = 0..=1, require_equals = true, default_missing_value = "true", action = clap::ArgAction::Set)]
     pub(crate) force_new_cluster: bool,
-    /// With --force-new-cluster or --initial-snapshot: raise the revision by this much and compact all history, so that watchers list again
+    /// Raise the revision by this much and compact all history
+    ///
+    /// Use with --force-new-cluster or --initial-snapshot to make watchers list their keys again.
     #[arg(long, env = "ETCD_BUMP_REVISION", default_value_t = 0, value_name = "N", value_parser = clap::value_parser!(i64).range(0..=kv_api::restored::MAX_REVISION_BUMP))]
     pub(crate) bump_revision: i64,
     /// Milliseconds between heartbeats
@@ -113,16 +115,16 @@ pub struct Flags {
     /// Largest request in bytes
     #[arg(long, env = "ETCD_MAX_REQUEST_BYTES", default_value_t = 1_572_864)]
     pub(crate) max_request_bytes: usize,
-    /// Refuse changes of members that would lose the quorum
+    /// Refuse membership changes that would cause a loss of quorum
     #[arg(long, env = "ETCD_STRICT_RECONFIG_CHECK", default_value_t = true, num_args = 0..=1, require_equals = true, default_missing_value = "true", action = clap::ArgAction::Set)]
     pub(crate) strict_reconfig_check: bool,
     /// Serve the v2 API
     #[arg(long, env = "ETCD_ENABLE_V2", default_value_t = true, num_args = 0..=1, require_equals = true, default_missing_value = "true", action = clap::ArgAction::Set)]
     pub(crate) enable_v2: bool,
-    /// Keep the keys of /v2 in v3 keys below this prefix
+    /// Store v2 keys as v3 keys under this prefix
     #[arg(long, env = "ETCD_EXPERIMENTAL_ENABLE_V2V3", value_name = "PREFIX")]
     pub(crate) experimental_enable_v2v3: Option<String>,
-    /// Answer JSON below /v3 as well
+    /// Also serve the v3 API as JSON under /v3
     #[arg(long, env = "ETCD_ENABLE_GRPC_GATEWAY", default_value_t = true, num_args = 0..=1, require_equals = true, default_missing_value = "true", action = clap::ArgAction::Set)]
     pub(crate) enable_grpc_gateway: bool,
     /// Maximum number of concurrent calls on a connection; 0: no limit
@@ -145,16 +147,16 @@ pub struct Flags {
         default_value = "10m"
     )]
     pub(crate) experimental_watch_progress_notify_interval: String,
-    /// Certificate for clients
+    /// TLS certificate to present to clients
     #[arg(long, env = "ETCD_CERT_FILE")]
     pub(crate) cert_file: Option<String>,
-    /// Key of that certificate
+    /// Private key for --cert-file
     #[arg(long, env = "ETCD_KEY_FILE")]
     pub(crate) key_file: Option<String>,
     /// Serve clients with a self-signed certificate, created at the first start and kept in the data directory
     #[arg(long, env = "ETCD_AUTO_TLS", default_value_t = false, num_args = 0..=1, require_equals = true, default_missing_value = "true", action = clap::ArgAction::Set)]
     pub(crate) auto_tls: bool,
-    /// Clients must present a certificate, and its common name is their user
+    /// Require client certificates, and use their common name as the user name
     #[arg(long, env = "ETCD_CLIENT_CERT_AUTH", default_value_t = false, num_args = 0..=1, require_equals = true, default_missing_value = "true", action = clap::ArgAction::Set)]
     pub(crate) client_cert_auth: bool,
     /// Type of authentication token: `simple`, or `jwt,sign-method=RS256,priv-key=FILE,pub-key=FILE,ttl=5m`
@@ -169,22 +171,22 @@ pub struct Flags {
     /// The CA that clients' certificates are checked against; all clients must then present one
     #[arg(long, env = "ETCD_TRUSTED_CA_FILE")]
     pub(crate) trusted_ca_file: Option<String>,
-    /// Revocation list of that CA for client certificates, PEM or DER
+    /// Revocation list for client certificates, from the trusted CA (PEM or DER)
     #[arg(long, env = "ETCD_CLIENT_CRL_FILE")]
     pub(crate) client_crl_file: Option<String>,
-    /// JSON file with the keys that are closed to clients by their certificate's organisational unit
+    /// JSON rules that restrict key access by client certificate organisational unit
     #[arg(long, env = "ETCD_CLIENT_CERT_RULES_FILE", value_name = "FILE")]
     pub(crate) client_cert_rules_file: Option<String>,
     /// Allowed host names in client certificates, comma separated
     #[arg(long, env = "ETCD_CLIENT_CERT_ALLOWED_HOSTNAME", default_value = "")]
     pub(crate) client_cert_allowed_hostname: String,
-    /// Common names of which a client's certificate must have one; only a configuration file can set it
+    /// Allowed common names in client certificates (configuration file only)
     #[arg(long, default_value = "", hide = true)]
     pub(crate) client_cert_allowed_cn: String,
-    /// Certificate for members
+    /// TLS certificate to present to other members
     #[arg(long, env = "ETCD_PEER_CERT_FILE")]
     pub(crate) peer_cert_file: Option<String>,
-    /// Key of that certificate
+    /// Private key for --peer-cert-file
     #[arg(long, env = "ETCD_PEER_KEY_FILE")]
     pub(crate) peer_key_file: Option<String>,
     /// Serve members with a self-signed certificate, created at the first start and kept in the data directory
@@ -208,13 +210,13 @@ pub struct Flags {
     /// Allowed host names in peer certificates, comma separated
     #[arg(long, env = "ETCD_PEER_CERT_ALLOWED_HOSTNAME", default_value = "")]
     pub(crate) peer_cert_allowed_hostname: String,
-    /// Certificate for calling other members; the certificate for members if absent
+    /// Client certificate for connecting to other members [default: --peer-cert-file]
     #[arg(long, env = "ETCD_PEER_CLIENT_CERT_FILE")]
     pub(crate) peer_client_cert_file: Option<String>,
-    /// Key of that certificate
+    /// Private key for --peer-client-cert-file
     #[arg(long, env = "ETCD_PEER_CLIENT_KEY_FILE")]
     pub(crate) peer_client_key_file: Option<String>,
-    /// TLS 1.2 cipher suites to offer, comma separated, by Go's names; all that are safe if empty
+    /// TLS 1.2 cipher suites, as comma-separated Go names; empty offers all safe suites
     #[arg(long, env = "ETCD_CIPHER_SUITES", default_value = "")]
     pub(crate) cipher_suites: String,
     /// Lowest TLS version to accept: TLS1.2 or TLS1.3
@@ -223,28 +225,30 @@ pub struct Flags {
     /// Highest TLS version to accept: TLS1.2 or TLS1.3
     #[arg(long, env = "ETCD_TLS_MAX_VERSION", default_value = "")]
     pub(crate) tls_max_version: String,
-    /// Origins whose web pages may read answers, comma separated; `*`: any
+    /// Origins allowed to make cross-origin requests, comma separated; `*` allows any
     #[arg(long, env = "ETCD_CORS", default_value = "")]
     pub(crate) cors: String,
     /// Host names that plain HTTP requests may be addressed to, comma separated; `*`: any
     #[arg(long, env = "ETCD_HOST_WHITELIST", default_value = "*")]
     pub(crate) host_whitelist: String,
-    /// debug, info, warn, error, panic or fatal
+    /// Log level: debug, info, warn, error, panic or fatal
     #[arg(long, env = "ETCD_LOG_LEVEL", default_value = "info")]
     pub log_level: String,
-    /// Levels for parts of the program, by etcd's names: etcdserver=DEBUG,raft=ERROR
+    /// Log levels per package, using etcd's names: etcdserver=DEBUG,raft=ERROR
     #[arg(long, env = "ETCD_LOG_PACKAGE_LEVELS", value_name = "LEVELS", default_value = "")]
     pub log_package_levels: String,
-    /// `zap` writes JSON, `capnslog` text
+    /// Logger to use: `zap` writes JSON, `capnslog` writes text
     #[arg(long, env = "ETCD_LOGGER")]
     pub logger: Option<String>,
-    /// Format of the log [default: console, with --logger=zap json]
+    /// Log format [default: console, or json with --logger=zap]
     #[arg(long, env = "ETCD_LOG_FORMAT", value_parser = ["json", "console"])]
     pub log_format: Option<String>,
     /// The same as --log-level=debug
     #[arg(long, env = "ETCD_DEBUG", default_value_t = false, num_args = 0..=1, require_equals = true, default_missing_value = "true", action = clap::ArgAction::Set)]
     pub debug: bool,
-    /// Any stage but `not-yet` turns the v2 API off; `write-only` refuses to start while v2 keys exist
+    /// Deprecation stage of the v2 API; every stage except `not-yet` disables the API
+    ///
+    /// With `write-only`, kvd refuses to start while v2 keys exist.
     #[arg(long, env = "ETCD_V2_DEPRECATION", default_value = "not-yet", value_parser = ["not-yet", "write-only", "write-only-skip-check", "write-only-drop-data", "gone"])]
     pub(crate) v2_deprecation: String,
     /// Where logs go: `stderr`, `stdout` or files, comma separated
@@ -253,7 +257,9 @@ pub struct Flags {
     /// Start a new file when a log file has reached its largest size
     #[arg(long, env = "ETCD_ENABLE_LOG_ROTATION", default_value_t = false, num_args = 0..=1, require_equals = true, default_missing_value = "true", action = clap::ArgAction::Set)]
     pub enable_log_rotation: bool,
-    /// That size in megabytes, and what becomes of old files: maxbackups, maxage (days), compress, localtime
+    /// Log rotation settings: maxsize (megabytes) and what to do with old files
+    ///
+    /// The settings for old files are maxbackups, maxage (days), compress and localtime.
     #[arg(
         long,
         env = "ETCD_LOG_ROTATION_CONFIG_JSON",
@@ -261,10 +267,12 @@ pub struct Flags {
         default_value = r#"{"maxsize": 100, "maxbackups": 0}"#
     )]
     pub log_rotation_config_json: String,
-    /// Before an election, ask whether it can be won: a returning member then does not depose the leader
+    /// Check that an election can be won before starting it
+    ///
+    /// This prevents a member that rejoins the cluster from deposing the leader.
     #[arg(long, env = "ETCD_PRE_VOTE", default_value_t = true, num_args = 0..=1, require_equals = true, default_missing_value = "true", action = clap::ArgAction::Set)]
     pub(crate) pre_vote: bool,
-    /// NAME=BOOL,...: how etcd 3.6 spells some switches
+    /// Enable or disable features in etcd 3.6 syntax: NAME=BOOL,...
     #[arg(long, env = "ETCD_FEATURE_GATES", default_value = "", hide = true)]
     feature_gates: String,
     #[command(flatten)]

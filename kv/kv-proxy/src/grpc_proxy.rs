@@ -47,7 +47,7 @@ struct Args {
     /// Client addresses of members, comma separated
     #[arg(long, global = true, value_delimiter = ',', default_value = "127.0.0.1:2379")]
     endpoints: Vec<String>,
-    /// Domain whose SRV records name the members instead
+    /// Find members in this domain's SRV records instead of using --endpoints
     #[arg(long, global = true, value_name = "DOMAIN")]
     discovery_srv: Option<String>,
     /// Suffix of the SRV name: `_etcd-client-NAME._tcp`
@@ -59,25 +59,25 @@ struct Args {
     /// Address to listen on
     #[arg(long, global = true, default_value = "127.0.0.1:23790")]
     listen_addr: String,
-    /// One more URL to serve /metrics and /health on
+    /// Additional URL to serve /metrics and /health on
     #[arg(long, global = true, default_value = "")]
     metrics_addr: String,
-    /// Certificate to show to members; it must name no user
+    /// Client certificate to present to members; must not contain a user name
     #[arg(long, global = true)]
     cert: Option<PathBuf>,
-    /// Its key
+    /// Private key for --cert
     #[arg(long, global = true)]
     key: Option<PathBuf>,
     /// The CA that members' certificates are checked against
     #[arg(long, global = true)]
     cacert: Option<PathBuf>,
-    /// Accept any certificate of members: members are not authenticated
+    /// Accept any certificate from members, without authenticating them
     #[arg(long, global = true)]
     insecure_skip_tls_verify: bool,
-    /// Certificate for clients
+    /// TLS certificate to present to clients
     #[arg(long, global = true)]
     cert_file: Option<PathBuf>,
-    /// Key of that certificate
+    /// Private key for --cert-file
     #[arg(long, global = true)]
     key_file: Option<PathBuf>,
     /// The CA that clients' certificates are checked against; all clients must then present one
@@ -95,19 +95,19 @@ struct Args {
     /// Directory of the self-signed certificate
     #[arg(long, global = true, default_value = "default.proxy")]
     data_dir: PathBuf,
-    /// TLS 1.2 cipher suites to offer, comma separated, by Go's names
+    /// TLS 1.2 cipher suites to offer, as comma-separated Go names
     #[arg(long, global = true, default_value = "")]
     listen_cipher_suites: String,
-    /// Most calls at a time on one connection
+    /// Maximum number of concurrent calls on a connection
     #[arg(long, global = true, default_value_t = u32::MAX)]
     max_concurrent_streams: u32,
-    /// Prefix to put before all keys of clients
+    /// Prefix to add to every key that clients use
     #[arg(long, global = true, default_value = "")]
     namespace: String,
-    /// Address that `member list` gives clients instead of the members'
+    /// Address that `member list` returns instead of the members' addresses
     #[arg(long, global = true)]
     advertise_client_url: Option<String>,
-    /// Register that address below this key, and list all proxies that did
+    /// Register --advertise-client-url under this prefix, and list all proxies there
     #[arg(long, global = true, default_value = "")]
     resolver_prefix: String,
     /// Seconds that the registration outlives the proxy
@@ -116,19 +116,19 @@ struct Args {
     /// Refresh the endpoints from the list of members this often; 0s: never
     #[arg(long, global = true, default_value = "0s", value_name = "TIME", value_parser = go_duration::parse)]
     endpoints_auto_sync_interval: Duration,
-    /// Serializable reads never go back in time when the proxy changes its member
+    /// Never serve older data to serializable reads after switching to another member
     #[arg(long, global = true)]
     experimental_serializable_ordering: bool,
     /// Largest message to send to a member; 0: no limit
     #[arg(long, global = true, default_value_t = 0)]
     max_send_bytes: usize,
-    /// Largest message to take from a member; 0: no limit
+    /// Largest message to receive from a member; 0: no limit
     #[arg(long, global = true, default_value_t = 0)]
     max_recv_bytes: usize,
     /// Ping a silent client after this long; 0s: never
     #[arg(long, global = true, default_value = "2h", value_name = "TIME", value_parser = go_duration::parse)]
     grpc_keepalive_interval: Duration,
-    /// Close the connection if it does not answer within this time
+    /// Close the connection if a ping is not answered within this time
     #[arg(long, global = true, default_value = "20s", value_name = "TIME", value_parser = go_duration::parse)]
     grpc_keepalive_timeout: Duration,
     /// Close the connection of a client that keeps pinging more often than this
@@ -143,7 +143,7 @@ struct Args {
     /// Serve profiles at /debug/pprof/
     #[arg(long, global = true)]
     enable_pprof: bool,
-    /// Log more, and each call
+    /// Enable debug logging, and log every call
     #[arg(long, global = true, alias = "experimental-enable-grpc-logging")]
     debug: bool,
     #[command(flatten)]

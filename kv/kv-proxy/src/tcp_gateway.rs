@@ -18,14 +18,14 @@ use tokio::net::{TcpListener, TcpStream};
 /// The connect timeout, after which a member counts as unreachable.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Pass TCP connections of clients on to members
+/// Forward clients' TCP connections to members
 #[derive(Parser)]
 #[command(name = "kvd gateway", disable_version_flag = true)]
 struct Args {
     /// Client addresses of members, comma separated
     #[arg(long, global = true, value_delimiter = ',', default_value = "127.0.0.1:2379")]
     endpoints: Vec<String>,
-    /// Domain whose SRV records name the members instead
+    /// Find members in this domain's SRV records instead of using --endpoints
     #[arg(long, global = true, value_name = "DOMAIN")]
     discovery_srv: Option<String>,
     /// Suffix of the SRV name: `_etcd-client-NAME._tcp`
@@ -34,7 +34,7 @@ struct Args {
     /// Also use SRV records of members without TLS
     #[arg(long, global = true)]
     insecure_discovery: bool,
-    /// Of the members that these records name, use those whose certificate is of this CA
+    /// Use a member from the SRV records only if this CA signed its certificate
     #[arg(long, global = true)]
     trusted_ca_file: Option<std::path::PathBuf>,
     /// Address to listen on

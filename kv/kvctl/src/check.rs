@@ -44,7 +44,7 @@ pub(crate) enum Check {
 
 #[derive(Args)]
 pub(crate) struct Options {
-    /// s (small), m (medium), l (large) or xl (xLarge)
+    /// Workload size: s (small), m (medium), l (large) or xl (xLarge)
     #[arg(long, default_value = "s")]
     load: String,
     /// Compact history afterwards

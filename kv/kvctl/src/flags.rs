@@ -24,14 +24,14 @@ pub(crate) struct Args {
     #[arg(long, global = true, env = "ETCDCTL_ENDPOINTS", hide_env = true, value_name = "URLS")]
     #[arg(value_delimiter = ',', default_value = "127.0.0.1:2379", hide_default_value = true)]
     endpoints: Vec<String>,
-    /// Domain that names endpoints by DNS
+    /// Find endpoints in this DNS domain
     #[arg(short = 'd', long, global = true, env = "ETCDCTL_DISCOVERY_SRV", hide_env = true)]
     #[arg(value_name = "DOMAIN")]
     discovery_srv: Option<String>,
     /// Suffix of the SRV name: `_etcd-client-NAME._tcp`
     #[arg(long, global = true, env = "ETCDCTL_DISCOVERY_SRV_NAME", hide = true, default_value = "")]
     discovery_srv_name: String,
-    /// Use records of endpoints without TLS too; `=false` leaves them out
+    /// Also use SRV records of endpoints without TLS; `=false` skips them
     #[arg(long, global = true, env = "ETCDCTL_INSECURE_DISCOVERY", hide = true)]
     #[arg(default_value_t = true, default_missing_value = "true")]
     #[arg(action = ArgAction::Set, num_args = 0..=1, require_equals = true)]
@@ -57,12 +57,12 @@ pub(crate) struct Args {
     /// TLS client certificate
     #[arg(long, global = true, env = "ETCDCTL_CERT", hide_env = true, value_name = "FILE")]
     cert: Option<PathBuf>,
-    /// Its key
+    /// Private key for --cert
     // Subcommands have their own argument named `key`, so this flag needs a different id.
     #[arg(id = "tls-key", long = "key", value_name = "FILE", global = true)]
     #[arg(env = "ETCDCTL_KEY", hide_env = true)]
     key: Option<PathBuf>,
-    /// No TLS without https; =false uses it
+    /// Allow plain HTTP; =false forces TLS
     #[arg(long, global = true, env = "ETCDCTL_INSECURE_TRANSPORT", hide_env = true, value_name = "BOOL")]
     #[arg(default_value_t = true, default_missing_value = "true", hide_default_value = true)]
     #[arg(action = ArgAction::Set, num_args = 0..=1, require_equals = true, hide_possible_values = true)]
@@ -73,16 +73,16 @@ pub(crate) struct Args {
     /// NAME:PASSWORD, or NAME to be prompted
     #[arg(long, global = true, env = "ETCDCTL_USER", hide_env = true)]
     user: Option<String>,
-    /// Password of a user given by name only
+    /// Password, if not given in --user
     #[arg(long, global = true, env = "ETCDCTL_PASSWORD", hide_env = true)]
     password: Option<String>,
-    /// Accepted for etcdctl's sake: without effect
+    /// Ignored; accepted for compatibility with etcdctl
     #[arg(long, global = true, env = "ETCDCTL_DEBUG", hide = true)]
     debug: bool,
-    /// Accepted for etcdctl's sake: without effect
+    /// Ignored; accepted for compatibility with etcdctl
     #[arg(long, global = true, env = "ETCDCTL_KEEPALIVE_TIME", hide = true)]
     keepalive_time: Option<String>,
-    /// Accepted for etcdctl's sake: without effect
+    /// Ignored; accepted for compatibility with etcdctl
     #[arg(long, global = true, env = "ETCDCTL_KEEPALIVE_TIMEOUT", hide = true)]
     keepalive_timeout: Option<String>,
     #[command(subcommand)]
@@ -97,7 +97,9 @@ pub(crate) enum Command {
     Get(Get),
     /// Remove the key or a range of keys
     Del(Del),
-    /// Process a transaction from standard input: conditions, then requests if they hold, then if not
+    /// Run a transaction read from standard input
+    ///
+    /// The input lists the conditions, then the requests to run if they hold, then the requests to run otherwise.
     Txn {
         #[arg(hide = true)]
         args: Vec<String>,
@@ -111,7 +113,7 @@ pub(crate) enum Command {
     Compaction {
         #[arg(value_name = "REVISION")]
         args: Vec<String>,
-        /// Wait until it is removed
+        /// Wait until the compacted history is removed
         #[arg(long)]
         physical: bool,
     },
@@ -127,11 +129,11 @@ pub(crate) enum Command {
     /// Alarm related commands
     #[command(subcommand)]
     Alarm(Alarm),
-    /// Not needed: free space is reused automatically
+    /// Return unused space to the file system (kvd reuses it even without this)
     Defrag {
         #[arg(hide = true)]
         args: Vec<String>,
-        /// All members
+        /// Use the endpoints of all cluster members
         #[arg(long)]
         cluster: bool,
         #[arg(long, hide = true)]
@@ -147,7 +149,7 @@ pub(crate) enum Command {
     /// Snapshot related commands
     #[command(subcommand)]
     Snapshot(Snapshot),
-    /// Acquire a named lock; run a command under it
+    /// Acquire a named lock, and optionally run a command while holding it
     Lock {
         name: Option<String>,
         /// Seconds until the lock expires if kvctl dies
@@ -158,10 +160,10 @@ pub(crate) enum Command {
     },
     /// Observe and participate in leader elections
     Elect {
-        /// The election's name and what to propose
+        /// Name of the election, and the value to propose
         #[arg(value_name = "NAME [PROPOSAL]")]
         args: Vec<String>,
-        /// Only observe
+        /// Observe the election without taking part
         #[arg(short, long)]
         listen: bool,
     },
@@ -192,13 +194,13 @@ pub(crate) enum Auth {
     Enable,
     /// Turn authentication off
     Disable,
-    /// Print whether it is enabled
+    /// Print whether authentication is enabled
     Status,
 }
 
 #[derive(Subcommand)]
 pub(crate) enum User {
-    /// Add a user; a password that is missing is read from standard input
+    /// Add a user; reads the password from standard input if none is given
     Add {
         /// NAME or NAME:PASSWORD
         name: String,
@@ -236,7 +238,7 @@ pub(crate) enum User {
 /// How a new password is read.
 #[derive(ClapArgs)]
 pub(crate) struct NewPassword {
-    /// Ask twice at a terminal
+    /// Prompt for the password twice when run in a terminal
     #[arg(long, default_value_t = true, default_missing_value = "true")]
     #[arg(action = ArgAction::Set, num_args = 0..=1, require_equals = true)]
     pub(crate) interactive: bool,
@@ -248,14 +250,14 @@ pub(crate) enum Role {
     Add { name: String },
     /// Delete a role
     Delete { name: String },
-    /// Get what a role permits
+    /// Get a role's permissions
     Get { name: String },
     /// List all roles
     List,
     /// Grant a permission to a role
     GrantPermission {
         name: String,
-        /// read, write or readwrite
+        /// Permission type: read, write or readwrite
         kind: String,
         #[command(flatten)]
         keys: Keys,
@@ -271,35 +273,35 @@ pub(crate) enum Role {
 /// One key, or a range of keys.
 #[derive(ClapArgs)]
 pub(crate) struct Keys {
-    /// The key, and the end of a range of keys, which is not part of it
+    /// A key, or the start and exclusive end of a range of keys
     #[arg(value_name = "KEY [RANGE_END]")]
     pub(crate) args: Vec<OsString>,
-    /// Keys with this prefix
+    /// Select all keys that start with KEY
     #[arg(long)]
     pub(crate) prefix: bool,
-    /// All keys from this key onwards
+    /// Select all keys from KEY onwards
     #[arg(long)]
     pub(crate) from_key: bool,
 }
 
 #[derive(ClapArgs)]
 pub(crate) struct Put {
-    /// The value is read from standard input when absent
+    /// Key and value; if omitted, the value is read from standard input
     #[arg(value_name = "KEY [VALUE]")]
     pub(crate) args: Vec<OsString>,
-    /// Prompt for the value without showing it, so that no history has it
+    /// Prompt for the value without echo, to keep it out of the shell history
     #[arg(long, conflicts_with_all = ["prev_kv", "ignore_value"])]
     pub(crate) secret: bool,
     /// Lease (in hexadecimal) to attach to the key
     #[arg(long)]
     pub(crate) lease: Option<String>,
-    /// Return the previous pair
+    /// Return the previous key-value pair
     #[arg(long)]
     pub(crate) prev_kv: bool,
-    /// Keep the value
+    /// Keep the key's current value
     #[arg(long)]
     pub(crate) ignore_value: bool,
-    /// Keep the lease
+    /// Keep the key's current lease
     #[arg(long)]
     pub(crate) ignore_lease: bool,
 }
@@ -308,28 +310,28 @@ pub(crate) struct Put {
 pub(crate) struct Get {
     #[command(flatten)]
     pub(crate) keys: Keys,
-    /// `l`inearizable or `s`erializable
+    /// Read consistency: l (linearizable) or s (serializable)
     #[arg(long, default_value = "l")]
     pub(crate) consistency: String,
-    /// CREATE, KEY, MODIFY, VALUE or VERSION
+    /// Sort by CREATE, KEY, MODIFY, VALUE or VERSION
     #[arg(long, default_value = "")]
     pub(crate) sort_by: String,
-    /// ASCEND or DESCEND
+    /// Sort order: ASCEND or DESCEND
     #[arg(long, default_value = "")]
     pub(crate) order: String,
     /// Maximum number of keys
     #[arg(long, default_value_t = 0)]
     pub(crate) limit: i64,
-    /// At this revision
+    /// Read the keys as of this revision
     #[arg(long, default_value_t = 0)]
     pub(crate) rev: i64,
-    /// Without values
+    /// Get only the keys, without their values
     #[arg(long)]
     pub(crate) keys_only: bool,
     /// Print only the count; needs `-w fields`
     #[arg(long)]
     pub(crate) count_only: bool,
-    /// Without keys
+    /// Print only the values, without their keys
     #[arg(long)]
     pub(crate) print_value_only: bool,
 }
@@ -338,32 +340,32 @@ pub(crate) struct Get {
 pub(crate) struct Del {
     #[command(flatten)]
     pub(crate) keys: Keys,
-    /// Return the deleted pairs
+    /// Return the deleted key-value pairs
     #[arg(long)]
     pub(crate) prev_kv: bool,
 }
 
 #[derive(Clone, ClapArgs)]
 pub(crate) struct Watch {
-    /// Read from ETCDCTL_WATCH_KEY and ETCDCTL_WATCH_RANGE_END when absent
+    /// Key or range to watch [default: ETCDCTL_WATCH_KEY and ETCDCTL_WATCH_RANGE_END]
     #[arg(value_name = "KEY [RANGE_END]")]
     pub(crate) args: Vec<OsString>,
     /// Read `watch` commands from standard input
     #[arg(short, long)]
     pub(crate) interactive: bool,
-    /// Keys with this prefix
+    /// Watch all keys that start with KEY
     #[arg(long)]
     pub(crate) prefix: bool,
-    /// From this revision
+    /// Start watching at this revision
     #[arg(long, default_value_t = 0)]
     pub(crate) rev: i64,
-    /// Return the previous pairs
+    /// Return the previous key-value pair with each event
     #[arg(long)]
     pub(crate) prev_kv: bool,
     /// Request periodic progress notifications
     #[arg(long)]
     pub(crate) progress_notify: bool,
-    /// Run this command for each event, which it finds in ETCD_WATCH_* variables
+    /// Command to run for each event; the event is passed in ETCD_WATCH_* variables
     #[arg(last = true)]
     pub(crate) exec: Vec<String>,
 }
@@ -386,7 +388,7 @@ pub(crate) enum WatchLine {
 
 #[derive(Subcommand)]
 pub(crate) enum Lease {
-    /// Create a lease of so many seconds
+    /// Create a lease with a time to live in seconds
     Grant {
         #[arg(value_name = "TTL")]
         args: Vec<String>,
@@ -400,7 +402,7 @@ pub(crate) enum Lease {
     Timetolive {
         #[arg(value_name = "LEASE")]
         args: Vec<String>,
-        /// With the attached keys
+        /// Also list the keys attached to the lease
         #[arg(long)]
         keys: bool,
     },
@@ -452,7 +454,7 @@ pub(crate) enum Member {
     List {
         #[arg(hide = true)]
         args: Vec<String>,
-        /// `l`inearizable or `s`erializable
+        /// Read consistency: l (linearizable) or s (serializable)
         #[arg(long, default_value = "l")]
         consistency: String,
     },
@@ -506,7 +508,7 @@ pub(crate) enum Snapshot {
         #[arg(value_name = "FILE")]
         args: Vec<String>,
     },
-    /// Print what a snapshot holds
+    /// Print a summary of a snapshot file
     Status {
         #[arg(value_name = "FILE")]
         args: Vec<String>,
@@ -522,7 +524,7 @@ pub(crate) struct Restore {
     /// Path of the new data directory [default: NAME.etcd]
     #[arg(long)]
     pub(crate) data_dir: Option<PathBuf>,
-    /// Accepted for etcdctl's sake: give kvd the same `--wal-dir`
+    /// Accepted for compatibility with etcdctl; pass the same `--wal-dir` to kvd
     #[arg(long, hide = true)]
     pub(crate) wal_dir: Option<PathBuf>,
     /// Human-readable name of this member
@@ -531,19 +533,19 @@ pub(crate) struct Restore {
     /// The initial members: NAME=URL,NAME=URL,...
     #[arg(long, default_value = "default=http://localhost:2380")]
     pub(crate) initial_cluster: String,
-    /// Keeps clusters with the same members apart
+    /// Token that distinguishes this cluster from others with the same members
     #[arg(long, default_value = "etcd-cluster")]
     pub(crate) initial_cluster_token: String,
-    /// This member's peer URLs, as the others reach them
+    /// Peer URLs at which other members can reach this member
     #[arg(long, default_value = "http://localhost:2380")]
     pub(crate) initial_advertise_peer_urls: String,
-    /// Take a file without a checksum, such as `member/snap/db` of an etcd's data directory
+    /// Accept a file with no checksum, like `member/snap/db` in an etcd data directory
     #[arg(long)]
     pub(crate) skip_hash_check: bool,
-    /// Raise the revision by this much, so that it does not go back; needs --mark-compacted
+    /// Add N to the revision so that it does not go backwards; needs --mark-compacted
     #[arg(long, default_value_t = 0, value_name = "N", value_parser = clap::value_parser!(i64).range(0..=kv_api::restored::MAX_REVISION_BUMP))]
     pub(crate) bump_revision: i64,
-    /// Compact all history, so that watchers list again; needs --bump-revision
+    /// Compact all history so watchers list their keys again; needs --bump-revision
     #[arg(long)]
     pub(crate) mark_compacted: bool,
 }

@@ -27,7 +27,7 @@ pub(crate) struct Migrate {
     /// The member's data directory
     #[arg(long)]
     data_dir: PathBuf,
-    /// Its log's directory, if it has one of its own
+    /// The member's write-ahead log directory, if separate
     #[arg(long, default_value = "")]
     wal_dir: String,
     /// Leave out keys that expire; otherwise they become permanent

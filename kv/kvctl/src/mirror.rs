@@ -28,41 +28,41 @@ const RETRY: Duration = Duration::from_secs(1);
 
 #[derive(Args)]
 pub(crate) struct MakeMirror {
-    /// An endpoint of the other cluster
+    /// Endpoint of the destination cluster
     #[arg(value_name = "DESTINATION")]
     args: Vec<String>,
     /// Copy the keys with this prefix only
     #[arg(long, default_value = "")]
     prefix: String,
-    /// Put this in the place of the prefix
+    /// Replace --prefix with this prefix in the destination
     #[arg(long, default_value = "")]
     dest_prefix: String,
-    /// Leave the prefix out
+    /// Strip --prefix from the keys in the destination
     #[arg(long)]
     no_dest_prefix: bool,
-    /// Copy changes from this revision on, and not what was there before
+    /// Copy only the changes from this revision onwards, not earlier data
     #[arg(long, default_value_t = 0)]
     rev: i64,
     /// Maximum number of changes in a transaction
     #[arg(long, default_value_t = 128, value_parser = clap::value_parser!(u32).range(1..))]
     max_txn_ops: u32,
-    /// Certificate to show to the other cluster
+    /// TLS client certificate for the destination cluster
     #[arg(long)]
     dest_cert: Option<PathBuf>,
-    /// Its key
+    /// Private key for --dest-cert
     #[arg(long)]
     dest_key: Option<PathBuf>,
-    /// The CA that the other cluster's certificates are checked against
+    /// CA for verifying the destination cluster's certificates
     #[arg(long)]
     dest_cacert: Option<PathBuf>,
-    /// Do not use TLS where the destination does not say https; `=false` uses it
+    /// Allow plain HTTP unless the destination is an https URL; `=false` forces TLS
     #[arg(long, default_value_t = true, default_missing_value = "true")]
     #[arg(action = ArgAction::Set, num_args = 0..=1, require_equals = true)]
     dest_insecure_transport: bool,
-    /// NAME or NAME:PASSWORD at the other cluster
+    /// Login for the destination cluster: NAME or NAME:PASSWORD
     #[arg(long)]
     dest_user: Option<String>,
-    /// Password of that user, if not given with the name
+    /// Password, if not given in --dest-user
     #[arg(long)]
     dest_password: Option<String>,
 }

@@ -55,13 +55,13 @@ pub(crate) struct Args {
     /// Print the version
     #[arg(short, long, action = ArgAction::SetTrue, exclusive = true)]
     version: bool,
-    /// Accepted for etcdctl's sake: without effect
+    /// Ignored; accepted for compatibility with etcdctl
     #[arg(long, global = true, hide = true)]
     debug: bool,
     /// Use the given endpoints only, and not those that the cluster's members publish
     #[arg(long, global = true)]
     no_sync: bool,
-    /// simple, extended or json
+    /// Output format: simple, extended or json
     #[arg(short, long, global = true, value_enum, default_value = "simple")]
     output: Format,
     /// Client URLs of members, comma separated [default: http://127.0.0.1:2379,http://127.0.0.1:4001]
@@ -76,13 +76,13 @@ pub(crate) struct Args {
     /// TLS client certificate
     #[arg(long, global = true, env = "ETCDCTL_CERT_FILE")]
     cert_file: Option<PathBuf>,
-    /// Its key
+    /// Private key for --cert-file
     #[arg(long, global = true, env = "ETCDCTL_KEY_FILE")]
     key_file: Option<PathBuf>,
     /// The CA that members' certificates are checked against
     #[arg(long, global = true, env = "ETCDCTL_CA_FILE")]
     ca_file: Option<PathBuf>,
-    /// NAME or NAME:PASSWORD; a password that is missing is asked for
+    /// Log in as NAME or NAME:PASSWORD; prompts for the password if omitted
     #[arg(short, long, global = true, env = "ETCDCTL_USERNAME")]
     username: Option<String>,
     /// Timeout for each request
@@ -103,7 +103,7 @@ enum Command {
     Backup(backup::Backup),
     /// Check the health of all members
     ClusterHealth {
-        /// Again every ten seconds, until interrupted
+        /// Repeat the check every ten seconds, until interrupted
         #[arg(short, long)]
         forever: bool,
     },

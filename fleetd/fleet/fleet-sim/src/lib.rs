@@ -30,19 +30,19 @@ pub struct Options {
     /// Endpoints of an empty key-value store, separated by commas
     #[arg(long, value_name = "URLS", value_delimiter = ',', default_value = "http://127.0.0.1:2379")]
     pub etcd_servers: Vec<String>,
-    /// Start a store of three members of this program (kvd or etcd) for the run
+    /// Start a three-member store for the run, using this program (kvd or etcd)
     #[arg(long, value_name = "PROGRAM", conflicts_with = "etcd_servers")]
     pub start: Option<std::path::PathBuf>,
-    /// Where that store keeps its data; a temporary directory by default
+    /// Data directory for the --start store [default: a temporary directory]
     #[arg(long, value_name = "DIR", requires = "start")]
     pub data: Option<std::path::PathBuf>,
-    /// How many machines
+    /// Number of machines to simulate
     #[arg(long, default_value = "1000", value_name = "N")]
     pub machines: usize,
-    /// How many units for each machine
+    /// Number of units per machine
     #[arg(long, default_value = "10", value_name = "N")]
     pub units: usize,
-    /// How many units the scheduler places on 5,000 machines when it is measured alone
+    /// Number of units to place on 5,000 machines in the scheduler-only benchmark
     #[arg(long, default_value = "50000", value_name = "N")]
     pub alone: usize,
     /// How many units are started one by one in the full fleet
@@ -62,7 +62,7 @@ pub struct Options {
 struct CommandLine {
     #[command(flatten)]
     options: Options,
-    /// fleet's agent_ttl; each machine renews its lease four times within it
+    /// Lease TTL (fleet's `agent_ttl`); machines renew their lease four times per TTL
     #[arg(long, value_name = "SECONDS", default_value_t = fleet::TTL.as_secs(), value_parser = clap::value_parser!(u64).range(2..=120))]
     agent_ttl: u64,
 }

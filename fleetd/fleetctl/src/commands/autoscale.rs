@@ -13,11 +13,11 @@ use crate::unit_args::unit_name;
 
 #[derive(clap::Args)]
 pub(crate) struct Args {
-    /// The template, as `web@`; without it, list all autoscalers
+    /// Template to scale, such as `web@`; omit to list all autoscalers
     template: Option<String>,
     #[command(flatten)]
     policy: Flags,
-    /// End autoscaling; the instances stay
+    /// Stop autoscaling and keep the current instances
     #[arg(long, requires = "template", conflicts_with = "policy")]
     remove: bool,
 }
@@ -31,7 +31,7 @@ struct Flags {
     /// Maximum number of instances
     #[arg(long, value_name = "N")]
     max: Option<String>,
-    /// Target share of the CPU limit, or of one core
+    /// Target CPU usage, as a percentage of the CPU limit or of one core
     #[arg(long, value_name = "PERCENT")]
     cpu: Option<String>,
     /// Target memory: 256M, or 80% of the limit
@@ -49,7 +49,7 @@ struct Flags {
     /// Time between measurements [default: 15s]
     #[arg(long, value_name = "TIME")]
     interval: Option<String>,
-    /// How long the load must be low [default: 5m]
+    /// How long the load must stay low before scaling down [default: 5m]
     #[arg(long, value_name = "TIME")]
     down_delay: Option<String>,
 }

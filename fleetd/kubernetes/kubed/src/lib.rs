@@ -39,7 +39,7 @@ use tracing_subscriber::util::SubscriberInitExt as _;
 enum Command {
     /// Install or upgrade Kubernetes on a manager; reads JSON from standard input
     Install,
-    /// Become a node of the Kubernetes that the managers run
+    /// Join the managers' Kubernetes cluster as a node
     Join,
     /// Run the daemon, as kubernetes.service does
     Run,

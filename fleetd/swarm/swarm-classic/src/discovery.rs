@@ -15,7 +15,7 @@ pub(crate) struct Url {
     /// token://ID, token://HOST:PORT/ID, file:///PATH, nodes://A,B or etcd://HOST/PREFIX
     #[arg(env = "SWARM_DISCOVERY", hide_env_values = true)]
     discovery: Option<String>,
-    /// The first releases of classic swarm had a flag.
+    /// Discovery URL as a flag, as in the first releases of classic swarm
     #[arg(long = "discovery", hide = true)]
     flag: Option<String>,
 }
@@ -23,7 +23,7 @@ pub(crate) struct Url {
 /// Where `token://ID` is kept.
 #[derive(Args)]
 pub(crate) struct Tokens {
-    /// Service that keeps tokens [default: none, they are files in ~/.swarm]
+    /// Service that stores tokens [default: store tokens as files in ~/.swarm]
     #[arg(
         long,
         global = true,

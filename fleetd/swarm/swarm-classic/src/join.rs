@@ -9,7 +9,7 @@ use crate::discovery::{self, Tokens, Url};
 
 #[derive(Args)]
 pub(crate) struct Join {
-    /// Where the manager reaches the engine
+    /// Address at which the manager can reach the engine
     #[arg(
         long,
         visible_alias = "addr",
@@ -18,10 +18,10 @@ pub(crate) struct Join {
         hide_env_values = true
     )]
     advertise: String,
-    /// How often the entry is renewed
+    /// How often to renew the engine's registration
     #[arg(long, default_value = "60s", value_name = "DURATION", value_parser = go_duration::parse)]
     heartbeat: Duration,
-    /// When an entry that is not renewed expires
+    /// Time after which the registration expires unless renewed
     #[arg(long, default_value = "180s", value_name = "DURATION", value_parser = go_duration::parse)]
     ttl: Duration,
     /// Maximum random delay before joining

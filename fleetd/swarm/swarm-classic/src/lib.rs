@@ -23,7 +23,7 @@ use tracing::Level;
 #[derive(Parser)]
 #[command(name = "swarm", version, max_term_width = 80)]
 struct Cli {
-    /// Least severe messages to log
+    /// Minimum level of messages to log
     #[arg(long, short, default_value = "info", value_name = "LEVEL")]
     log_level: Level,
     /// The same as --log-level debug
@@ -37,16 +37,16 @@ struct Cli {
 
 #[derive(Subcommand)]
 enum Command {
-    /// Make a token, and print it
+    /// Create and print a discovery token
     #[command(alias = "c")]
     Create,
-    /// Print the engines that are listed
+    /// List the engines registered at a discovery URL
     #[command(alias = "l")]
     List(discovery::Url),
-    /// Keep an engine listed, until Ctrl-C
+    /// Register an engine at a discovery URL, until Ctrl-C
     #[command(alias = "j")]
     Join(join::Join),
-    /// Serve the Docker API of all listed engines, until Ctrl-C
+    /// Serve one Docker API for all registered engines, until Ctrl-C
     #[command(alias = "m")]
     Manage(Box<manage::Manage>),
 }

@@ -28,15 +28,15 @@ pub(crate) struct Manage {
     /// How machines are chosen: spread, binpack or random
     #[arg(long, default_value = "spread")]
     strategy: String,
-    /// swarm.overcommit=0.05, or swarm.timeout=5s for an engine to answer
+    /// Set an option: swarm.overcommit=0.05, swarm.timeout=5s (engine response timeout)
     #[arg(long, value_name = "KEY=VALUE")]
     cluster_opt: Vec<String>,
     #[command(flatten)]
     tls: TlsFlags,
-    /// Not needed: the list is read for each request.
+    /// Not needed: the list of engines is read for each request
     #[arg(long, hide = true, value_parser = go_duration::parse)]
     heartbeat: Option<Duration>,
-    /// Not needed: managers keep no state, so each one serves.
+    /// Not needed: managers are stateless, so every manager serves requests
     #[arg(long, hide = true)]
     replication: bool,
     #[arg(long, alias = "addr", hide = true)]

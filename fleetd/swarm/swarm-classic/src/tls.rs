@@ -25,10 +25,10 @@ pub(crate) struct TlsFlags {
     /// Certificate to present to clients and engines
     #[arg(long, value_name = "FILE", requires = "tlsverify")]
     tlscert: Option<PathBuf>,
-    /// Its key
+    /// Private key for --tlscert
     #[arg(long, value_name = "FILE", requires = "tlsverify")]
     tlskey: Option<PathBuf>,
-    /// Use ca.pem, cert.pem and key.pem of this directory with engines
+    /// Directory with ca.pem, cert.pem and key.pem for connecting to engines
     #[arg(long, value_name = "DIRECTORY")]
     engine_cert_path: Option<PathBuf>,
 }

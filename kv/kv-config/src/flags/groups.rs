@@ -10,7 +10,7 @@ pub struct DiscoveryFlags {
     /// Find the initial members in the v3 store at these endpoints
     #[arg(long, env = "ETCD_DISCOVERY_ENDPOINTS", default_value = "")]
     pub discovery_endpoints: String,
-    /// Name of the new cluster in that store
+    /// Name of the new cluster in the store at --discovery-endpoints
     #[arg(long, env = "ETCD_DISCOVERY_TOKEN", default_value = "")]
     pub discovery_token: String,
     /// Connection timeout for the discovery service
@@ -19,7 +19,7 @@ pub struct DiscoveryFlags {
     /// Request timeout for the discovery service
     #[arg(long, env = "ETCD_DISCOVERY_REQUEST_TIMEOUT", default_value = "5s", value_name = "TIME", value_parser = go_duration::parse)]
     pub discovery_request_timeout: Duration,
-    /// Use no TLS unless an endpoint or another flag calls for it
+    /// Connect without TLS unless an endpoint or another flag requires TLS
     #[arg(long, env = "ETCD_DISCOVERY_INSECURE_TRANSPORT", default_value_t = true, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true", action = clap::ArgAction::Set)]
     pub discovery_insecure_transport: bool,
     /// Accept any certificate of the discovery service
@@ -28,22 +28,22 @@ pub struct DiscoveryFlags {
     /// Client certificate for the discovery service
     #[arg(long, env = "ETCD_DISCOVERY_CERT", value_name = "FILE")]
     pub discovery_cert: Option<String>,
-    /// Key of that certificate
+    /// Private key for --discovery-cert
     #[arg(long, env = "ETCD_DISCOVERY_KEY", value_name = "FILE")]
     pub discovery_key: Option<String>,
     /// CA of the discovery service's certificate
     #[arg(long, env = "ETCD_DISCOVERY_CACERT", value_name = "FILE")]
     pub discovery_cacert: Option<String>,
-    /// USER or USER:PASSWORD at the discovery service
+    /// Login for the discovery service: USER or USER:PASSWORD
     #[arg(long, env = "ETCD_DISCOVERY_USER", default_value = "", hide_env_values = true)]
     pub discovery_user: String,
-    /// Password of that user
+    /// Password for --discovery-user
     #[arg(long, env = "ETCD_DISCOVERY_PASSWORD", default_value = "", hide_env_values = true)]
     pub discovery_password: String,
     /// HTTP proxy for requests to the --discovery URL
     #[arg(long, env = "ETCD_DISCOVERY_PROXY", default_value = "")]
     pub discovery_proxy: String,
-    /// What to do if the cluster at that URL is full
+    /// What to do if the cluster at the --discovery URL is full
     #[arg(long, env = "ETCD_DISCOVERY_FALLBACK", default_value = "proxy", value_parser = ["exit", "proxy"])]
     pub discovery_fallback: String,
 }
@@ -56,7 +56,7 @@ pub struct ProxyFlags {
     /// Forward HTTP requests to the cluster instead of being a member
     #[arg(long, env = "ETCD_PROXY", default_value = "off", value_parser = ["off", "on", "readonly"])]
     pub proxy: String,
-    /// How long a member that failed is tried last
+    /// How long to prefer other members after a member fails
     #[arg(long, env = "ETCD_PROXY_FAILURE_WAIT", default_value = "5000", value_name = "MS")]
     pub proxy_failure_wait: u64,
     /// How often the list of members is refreshed
@@ -65,7 +65,7 @@ pub struct ProxyFlags {
     /// Timeout for connecting to a member; 0: none
     #[arg(long, env = "ETCD_PROXY_DIAL_TIMEOUT", default_value = "1000", value_name = "MS")]
     pub proxy_dial_timeout: u64,
-    /// Timeout for a member to take more of a request; 0: none
+    /// Timeout for a stalled write of a request to a member; 0: none
     #[arg(long, env = "ETCD_PROXY_WRITE_TIMEOUT", default_value = "5000", value_name = "MS")]
     pub proxy_write_timeout: u64,
     /// Timeout for a member's response to begin; 0: none
@@ -80,7 +80,9 @@ pub struct TuningFlags {
     /// Maximum number of learners in the cluster
     #[arg(long, env = "ETCD_MAX_LEARNERS", default_value = "1")]
     pub max_learners: usize,
-    /// With authentication, leases and compaction need a valid token; false: as etcd before 3.5.28
+    /// Require a valid token for leases and compaction when authentication is on
+    ///
+    /// Set to false for the behaviour of etcd before 3.5.28.
     #[arg(long, env = "ETCD_STRICT_AUTH", default_value_t = true, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true", action = clap::ArgAction::Set)]
     pub strict_auth: bool,
     /// Set SO_REUSEPORT on the ports for clients and members
@@ -98,16 +100,16 @@ pub struct TuningFlags {
     /// How often the leader looks for a new compaction
     #[arg(long, env = "ETCD_COMPACT_HASH_CHECK_TIME", default_value = "1m", value_name = "TIME", value_parser = go_duration::parse)]
     pub compact_hash_check_time: Duration,
-    /// Log a warning when a write takes longer
+    /// Log a warning when a write takes longer than this
     #[arg(long, env = "ETCD_WARNING_UNARY_REQUEST_DURATION", default_value = "300ms", value_name = "TIME", value_parser = go_duration::parse)]
     pub warning_unary_request_duration: Duration,
-    /// `extensive` adds histograms of the duration of gRPC calls
+    /// Level of detail of metrics; `extensive` adds histograms of gRPC call durations
     #[arg(long, env = "ETCD_METRICS", default_value = "basic")]
     pub metrics: String,
-    /// Notify the service manager after this long even without a leader
+    /// Report readiness to the service manager after this long, even without a leader
     #[arg(long, env = "ETCD_EXPERIMENTAL_WAIT_CLUSTER_READY_TIMEOUT", value_name = "TIME", value_parser = go_duration::parse)]
     pub experimental_wait_cluster_ready_timeout: Option<Duration>,
-    /// Accept a member whose certificate does not name its address [default: with a warning]
+    /// Accept a member whose certificate lacks its address [default: accept and warn]
     #[arg(long, env = "ETCD_PEER_SKIP_CLIENT_SAN_VERIFICATION", value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true", action = clap::ArgAction::Set)]
     pub(crate) peer_skip_client_san_verification: Option<bool>,
     /// Connect to members from the first advertised peer address that is not a loopback address
@@ -116,7 +118,7 @@ pub struct TuningFlags {
     /// Close a member's connection that stalls in a message for this long; at least 5s
     #[arg(long, env = "ETCD_RAFT_READ_TIMEOUT", value_name = "TIME", value_parser = go_duration::parse)]
     raft_read_timeout: Option<Duration>,
-    /// Close a connection to a member that takes nothing for this long; at least 5s
+    /// Close a connection to a member that accepts no data for this long; at least 5s
     #[arg(long, env = "ETCD_RAFT_WRITE_TIMEOUT", value_name = "TIME", value_parser = go_duration::parse)]
     raft_write_timeout: Option<Duration>,
     /// Serve profiles of CPU time, memory and threads at /debug/pprof/
@@ -148,25 +150,27 @@ pub struct StorageFlags {
     /// Number of changes that triggers a write to the state file
     #[arg(long, env = "ETCD_BACKEND_BATCH_LIMIT", value_name = "N", allow_negative_numbers = true)]
     pub backend_batch_limit: Option<i64>,
-    /// Most revisions that one step of a compaction deletes
+    /// Maximum number of revisions to delete in one compaction batch
     #[arg(long, env = "ETCD_COMPACTION_BATCH_LIMIT", value_name = "N", allow_negative_numbers = true)]
     pub compaction_batch_limit: Option<i64>,
-    /// Pause between these steps
+    /// Time to pause between compaction batches
     #[arg(long, env = "ETCD_COMPACTION_SLEEP_INTERVAL", value_name = "TIME", value_parser = go_duration::parse)]
     pub compaction_sleep_interval: Option<Duration>,
-    /// Number of entries after which the log is cut
+    /// Number of entries after which the write-ahead log is truncated
     #[arg(long, env = "ETCD_SNAPSHOT_COUNT", value_name = "N")]
     pub snapshot_count: Option<u64>,
     /// Entries that stay in the log for slow followers; at least 100
     #[arg(long, env = "ETCD_SNAPSHOT_CATCHUP_ENTRIES", value_name = "N")]
     pub snapshot_catchup_entries: Option<u64>,
-    /// Keep log files that are no longer needed, up to this many files in all; 0: no limit
+    /// Maximum number of write-ahead log files to retain; 0 keeps all
+    ///
+    /// Obsolete files are kept as long as the total number of files is within this limit. By default they are deleted.
     #[arg(long, env = "ETCD_MAX_WALS", value_name = "N")]
     pub max_wals: Option<usize>,
-    /// Log a warning when applying entries takes longer
+    /// Log a warning when applying entries takes longer than this
     #[arg(long, env = "ETCD_WARNING_APPLY_DURATION", value_name = "TIME", value_parser = go_duration::parse)]
     pub warning_apply_duration: Option<Duration>,
-    /// Rewrite the state file at start if this much of it is unused
+    /// Rewrite the state file at startup if this many megabytes of it are unused
     #[arg(long, env = "ETCD_BOOTSTRAP_DEFRAG_THRESHOLD_MEGABYTES", value_name = "N")]
     pub bootstrap_defrag_threshold_megabytes: Option<u64>,
     /// Keep the state file locked in memory
@@ -185,7 +189,7 @@ pub struct TracingFlags {
     /// Send a span for each sampled gRPC call to a collector
     #[arg(long, env = "ETCD_ENABLE_DISTRIBUTED_TRACING", default_value_t = false, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true", action = clap::ArgAction::Set)]
     pub enable_distributed_tracing: bool,
-    /// Where the collector takes OTLP over gRPC
+    /// Address of the collector's OTLP gRPC endpoint
     #[arg(
         long,
         env = "ETCD_DISTRIBUTED_TRACING_ADDRESS",
@@ -199,7 +203,7 @@ pub struct TracingFlags {
     /// Instance id that identifies this member
     #[arg(long, env = "ETCD_DISTRIBUTED_TRACING_INSTANCE_ID", default_value = "", value_name = "ID")]
     pub distributed_tracing_instance_id: String,
-    /// Calls per million to sample, of those whose caller has not decided
+    /// Calls to sample per million, when the caller has made no sampling decision
     #[arg(long, env = "ETCD_DISTRIBUTED_TRACING_SAMPLING_RATE", default_value = "0", value_name = "N")]
     pub distributed_tracing_sampling_rate: i64,
 }

@@ -11,13 +11,13 @@ pub(super) struct Backup {
     /// The member's data directory
     #[arg(long)]
     data_dir: PathBuf,
-    /// Its log's directory, if it has one of its own
+    /// The member's write-ahead log directory, if separate
     #[arg(long)]
     wal_dir: Option<PathBuf>,
     /// A new or empty directory for the backup
     #[arg(long)]
     backup_dir: PathBuf,
-    /// Accepted for etcdctl's sake: a backup has no log
+    /// Accepted for compatibility with etcdctl: a backup has no write-ahead log
     #[arg(long, hide = true)]
     backup_wal_dir: Option<PathBuf>,
     /// Include the keys and leases of the v3 API

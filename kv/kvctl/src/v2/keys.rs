@@ -16,10 +16,10 @@ pub(super) enum Command {
     /// Retrieve the value of a key
     Get {
         key: Option<String>,
-        /// Accepted for etcdctl's sake: a key has one value
+        /// Accepted for compatibility with etcdctl: a single value needs no sorting
         #[arg(long, hide = true)]
         sort: bool,
-        /// Ask the leader
+        /// Confirm with the leader that the result is up to date
         #[arg(short, long)]
         quorum: bool,
     },
@@ -27,7 +27,7 @@ pub(super) enum Command {
     Ls {
         #[arg(default_value = "/")]
         key: String,
-        /// Accepted for etcdctl's sake: lists are always sorted
+        /// Accepted for compatibility with etcdctl: lists are always sorted
         #[arg(long, hide = true)]
         sort: bool,
         /// List subdirectories recursively
@@ -36,7 +36,7 @@ pub(super) enum Command {
         /// Put a slash after directories
         #[arg(short)]
         p: bool,
-        /// Ask the leader
+        /// Confirm with the leader that the result is up to date
         #[arg(short, long)]
         quorum: bool,
     },
@@ -51,14 +51,14 @@ pub(super) enum Command {
         /// Time to live in seconds
         #[arg(long, default_value_t = 0)]
         ttl: u64,
-        /// Only if it has this value
+        /// Set the key only if it currently has this value
         #[arg(long)]
         swap_with_value: Option<String>,
-        /// Only if it was last changed at this index
+        /// Set the key only if it was last changed at this index
         #[arg(long, default_value_t = 0)]
         swap_with_index: u64,
     },
-    /// Make a key that does not exist
+    /// Create a key; fail if it already exists
     Mk {
         args: Vec<String>,
         /// Create an in-order key in this directory
@@ -75,7 +75,7 @@ pub(super) enum Command {
         #[arg(long, default_value_t = 0)]
         ttl: u64,
     },
-    /// Make a directory that does not exist
+    /// Create a directory; fail if it already exists
     Mkdir {
         key: Option<String>,
         /// Time to live in seconds
@@ -99,16 +99,16 @@ pub(super) enum Command {
     /// Remove a key, or a directory
     Rm {
         key: Option<String>,
-        /// Also an empty directory
+        /// Allow removing an empty directory
         #[arg(long)]
         dir: bool,
         /// Remove a directory with its contents
         #[arg(short, long)]
         recursive: bool,
-        /// Only if it has this value
+        /// Remove the key only if it currently has this value
         #[arg(long)]
         with_value: Option<String>,
-        /// Only if it was last changed at this index
+        /// Remove the key only if it was last changed at this index
         #[arg(long, default_value_t = 0)]
         with_index: u64,
     },
@@ -136,7 +136,7 @@ pub(super) enum Command {
         /// Also watch all keys below this one
         #[arg(short, long)]
         recursive: bool,
-        /// The command, which finds the change in ETCD_WATCH_* variables
+        /// Command to run; the change is passed in ETCD_WATCH_* variables
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         exec: Vec<String>,
     },

@@ -59,7 +59,7 @@ pub(super) enum Role {
         #[arg(value_name = "ROLE")]
         args: Vec<String>,
     },
-    /// Print what a role permits
+    /// Print a role's permissions
     Get {
         #[arg(value_name = "ROLE")]
         args: Vec<String>,

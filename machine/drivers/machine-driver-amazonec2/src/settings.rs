@@ -50,21 +50,21 @@ pub struct AmazonEc2 {
     /// Image [default: the newest Ubuntu 24.04]
     #[arg(id = "amazonec2-ami", long, env = "AWS_AMI", value_name = "ID")]
     pub(crate) ami: Option<String>,
-    /// The image holds a disk from `rmachine image disk`; without one, as --hostos
+    /// Boot an AMI built from `rmachine image disk`; same as --hostos if no AMI is set
     #[arg(id = "amazonec2-hostos", long)]
     pub(crate) hostos: bool,
     /// The release to upload, in place of `ami`.
     #[arg(skip)]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) own_image: Option<OwnImage>,
-    /// Instance type; the image follows its architecture
+    /// Instance type, which also determines the image's architecture
     #[arg(id = "amazonec2-instance-type", long, env = "AWS_INSTANCE_TYPE")]
     #[arg(default_value = "t3.micro", value_name = "TYPE")]
     pub(crate) instance_type: String,
     /// VPC [default: the default VPC]
     #[arg(id = "amazonec2-vpc-id", long, env = "AWS_VPC_ID", value_name = "ID")]
     pub(crate) vpc_id: Option<String>,
-    /// Subnet [default: one of the VPC in the zone]
+    /// Subnet [default: a subnet of the VPC in the availability zone]
     #[arg(id = "amazonec2-subnet-id", long, env = "AWS_SUBNET_ID", value_name = "ID")]
     pub(crate) subnet_id: Option<String>,
     /// Shared security group, by name or id; `rm` keeps it [default: one per machine]
@@ -111,7 +111,7 @@ pub struct AmazonEc2 {
     /// Private key to log in with [default: a new one]
     #[arg(id = "amazonec2-ssh-keypath", long, env = "AWS_SSH_KEYPATH", value_name = "FILE")]
     pub(crate) ssh_keypath: Option<PathBuf>,
-    /// Existing key pair of that key, which `rm` keeps
+    /// Existing EC2 key pair for --amazonec2-ssh-keypath; `rm` does not delete it
     #[arg(id = "amazonec2-keypair-name", long, env = "AWS_KEYPAIR_NAME", value_name = "NAME")]
     pub(crate) keypair_name: Option<String>,
     /// File with user data for cloud-init
@@ -120,32 +120,32 @@ pub struct AmazonEc2 {
     /// Request a spot instance
     #[arg(id = "amazonec2-request-spot-instance", long)]
     pub(crate) request_spot_instance: bool,
-    /// Highest price per hour; empty for the on-demand price
+    /// Maximum spot price per hour; if empty, the on-demand price is the maximum
     #[arg(id = "amazonec2-spot-price", long, default_value = "0.50", value_name = "USD")]
     pub(crate) spot_price: String,
     /// Duration of a spot block
     #[arg(id = "amazonec2-block-duration-minutes", long, value_name = "MINUTES")]
     pub(crate) block_duration_minutes: Option<u32>,
-    /// No public address
+    /// Do not assign a public address
     #[arg(id = "amazonec2-private-address-only", long)]
     pub(crate) private_address_only: bool,
     /// Reach the instance at its private address
     #[arg(id = "amazonec2-use-private-address", long)]
     pub(crate) use_private_address: bool,
-    /// Detailed CloudWatch monitoring
+    /// Enable detailed CloudWatch monitoring
     #[arg(id = "amazonec2-monitoring", long)]
     pub(crate) monitoring: bool,
-    /// EBS-optimized instance
+    /// Create an EBS-optimized instance
     #[arg(id = "amazonec2-use-ebs-optimized-instance", long)]
     pub(crate) use_ebs_optimized_instance: bool,
-    /// Tokens of the metadata service: required or optional
+    /// Whether metadata service tokens are required or optional
     #[arg(id = "amazonec2-http-tokens", long, default_value = "required", value_name = "MODE")]
     #[arg(alias = "amazonec2-metadata-token")]
     pub(crate) http_tokens: String,
-    /// The metadata service: enabled or disabled
+    /// Whether the metadata service is enabled or disabled
     #[arg(id = "amazonec2-http-endpoint", long, default_value = "enabled", value_name = "MODE")]
     pub(crate) http_endpoint: String,
-    /// 2 lets containers reach the metadata service
+    /// Hop limit of the metadata service; use 2 to let containers reach it
     #[arg(id = "amazonec2-metadata-token-response-hop-limit", long, default_value = "1")]
     #[arg(value_name = "HOPS")]
     pub(crate) metadata_token_response_hop_limit: u8,
@@ -156,7 +156,7 @@ pub struct AmazonEc2 {
     /// URL or host of the API [default: AWS_ENDPOINT_URL, else the region's]
     #[arg(id = "amazonec2-endpoint", long, env = "AWS_ENDPOINT", value_name = "URL")]
     pub(crate) endpoint: Option<String>,
-    /// Allow plain HTTP to that endpoint
+    /// Allow plain HTTP to the API endpoint
     #[arg(id = "amazonec2-insecure-transport", long, env = "AWS_INSECURE_TRANSPORT")]
     pub(crate) insecure_transport: bool,
     #[arg(skip)]

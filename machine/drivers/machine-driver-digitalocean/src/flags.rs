@@ -29,7 +29,7 @@ pub(crate) struct DigitalOcean {
     /// Region
     #[arg(long, env = "DIGITALOCEAN_REGION", default_value = "nyc3", value_name = "SLUG")]
     digitalocean_region: String,
-    /// Size
+    /// Droplet size
     #[arg(long, env = "DIGITALOCEAN_SIZE", default_value = "s-1vcpu-1gb", value_name = "SLUG")]
     digitalocean_size: String,
     /// Enable IPv6
@@ -50,17 +50,18 @@ pub(crate) struct DigitalOcean {
     /// Port of the ssh server
     #[arg(long, env = "DIGITALOCEAN_SSH_PORT", default_value_t = 22, value_name = "PORT")]
     digitalocean_ssh_port: u16,
-    /// Key of the account to log in with, instead of a new one; `rm` keeps it
+    /// Use this SSH key from your account instead of a new key; `rm` does not delete it
     #[arg(long, env = "DIGITALOCEAN_SSH_KEY_FINGERPRINT", value_name = "MD5")]
     digitalocean_ssh_key_fingerprint: Option<String>,
-    /// Private key file of that key [default: the one in ~/.ssh, or ssh-agent's]
+    /// Private key file for the account's SSH key [default: from ~/.ssh or ssh-agent]
     #[arg(long, env = "DIGITALOCEAN_SSH_KEY_PATH", value_name = "FILE")]
     digitalocean_ssh_key_path: Option<PathBuf>,
     /// File with user data for a distribution's cloud-init
     #[arg(long, env = "DIGITALOCEAN_USERDATA", value_name = "FILE")]
     digitalocean_userdata: Option<PathBuf>,
-    /// Give the cluster a firewall and a VPC [default: with --hostos, or if the
-    /// cluster has them]
+    /// Give the cluster a firewall and a VPC
+    ///
+    /// This is the default with --hostos, or if the cluster already has them.
     #[arg(long)]
     digitalocean_cluster_network: bool,
     /// Create the droplet without the cluster's firewall and VPC

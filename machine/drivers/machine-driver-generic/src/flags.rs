@@ -19,11 +19,11 @@ pub(crate) struct Generic {
     /// Address or name of the host
     #[arg(long, value_name = "ADDRESS", env = "GENERIC_IP_ADDRESS", hide_env_values = true)]
     generic_ip_address: Option<String>,
-    /// User to log in as: root, or one who may sudo
+    /// User to log in as: root, or a user with sudo rights
     #[arg(long, default_value = "root", value_name = "USER", env = "GENERIC_SSH_USER")]
     #[arg(hide_env_values = true)]
     generic_ssh_user: String,
-    /// Private key to log in with [default: one of ~/.ssh, or ssh-agent's]
+    /// Private key to log in with [default: a key from ~/.ssh or ssh-agent]
     #[arg(long, value_name = "FILE", env = "GENERIC_SSH_KEY", hide_env_values = true)]
     generic_ssh_key: Option<PathBuf>,
     /// Port of the ssh server
@@ -34,7 +34,7 @@ pub(crate) struct Generic {
     #[arg(long, default_value_t = 2376, value_name = "PORT", env = "GENERIC_ENGINE_PORT")]
     #[arg(hide_env_values = true)]
     generic_engine_port: u16,
-    /// Take the host even from another machine or a cluster
+    /// Take over the host even if it is already another machine or in a cluster
     #[arg(long)]
     pub(crate) generic_take_over: bool,
 }

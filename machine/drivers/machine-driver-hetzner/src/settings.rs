@@ -26,20 +26,20 @@ pub struct Hetzner {
     /// Image or snapshot, by id
     #[arg(id = "hetzner-image-id", long, env = "HETZNER_IMAGE_ID", value_name = "ID")]
     pub(crate) image_id: Option<u64>,
-    /// The snapshot holds a disk from `rmachine image disk`
+    /// Boot --hetzner-image-id directly, as a snapshot built from `rmachine image disk`
     #[arg(id = "hetzner-hostos", long)]
     pub(crate) hostos: bool,
-    /// Server type; the image follows its architecture
+    /// Server type, which also determines the image's architecture
     #[arg(id = "hetzner-server-type", long, env = "HETZNER_TYPE")]
     #[arg(default_value = "cx23", value_name = "TYPE")]
     pub(crate) server_type: String,
     /// Location, such as fsn1
     #[arg(id = "hetzner-server-location", long, env = "HETZNER_LOCATION", value_name = "NAME")]
     pub(crate) server_location: Option<String>,
-    /// Key of the project to log in with, instead of a new one
+    /// Log in with this SSH key from the project instead of a new key
     #[arg(id = "hetzner-existing-key-id", long, env = "HETZNER_EXISTING_KEY_ID", value_name = "ID")]
     pub(crate) existing_key_id: Option<u64>,
-    /// Private key to log in with; the project gets it if it lacks it
+    /// Private key to log in with; its public key is added to the project if missing
     #[arg(id = "hetzner-existing-key-path", long, env = "HETZNER_EXISTING_KEY_PATH", value_name = "FILE")]
     pub(crate) existing_key_path: Option<PathBuf>,
     /// User data for cloud-init
@@ -64,8 +64,9 @@ pub struct Hetzner {
     /// Existing placement group, by name or id
     #[arg(id = "hetzner-placement-group", long, env = "HETZNER_PLACEMENT_GROUP", value_name = "NAME")]
     pub(crate) placement_group: Option<String>,
-    /// Give the cluster a firewall, a private network and managers on separate
-    /// hosts [default: with --hostos, or if the cluster has them]
+    /// Give the cluster a firewall, a private network and managers on separate hosts
+    ///
+    /// This is the default with --hostos, or if the cluster already has them.
     #[arg(id = "hetzner-cluster-network", long)]
     #[serde(skip)]
     pub(crate) wants_cluster_network: bool,
@@ -83,14 +84,14 @@ pub struct Hetzner {
     /// Reach the server at its private address
     #[arg(id = "hetzner-use-private-network", long, env = "HETZNER_USE_PRIVATE_NETWORK")]
     pub(crate) use_private_network: bool,
-    /// No public addresses; implies the private network
+    /// Do not assign public addresses; implies --hetzner-use-private-network
     #[arg(id = "hetzner-disable-public", long, env = "HETZNER_DISABLE_PUBLIC")]
     pub(crate) disable_public: bool,
-    /// No public IPv4 address; reach it in its network, or else over IPv6
+    /// Do not assign a public IPv4 address; connect by private network, or else IPv6
     #[arg(id = "hetzner-disable-public-ipv4", long, env = "HETZNER_DISABLE_PUBLIC_IPV4")]
     #[arg(alias = "hetzner-disable-public-4")]
     pub(crate) disable_public_ipv4: bool,
-    /// No public IPv6 address
+    /// Do not assign a public IPv6 address
     #[arg(id = "hetzner-disable-public-ipv6", long, env = "HETZNER_DISABLE_PUBLIC_IPV6")]
     #[arg(alias = "hetzner-disable-public-6")]
     pub(crate) disable_public_ipv6: bool,

@@ -22,12 +22,10 @@ pub(crate) struct Metal {
     /// Hardware address of each computer [default: pick from a list]
     #[arg(long, value_name = "MAC,…", value_delimiter = ',')]
     metal_mac: Vec<Mac>,
-    /// Path or id of the disk, for all computers or for each [default: the only
-    /// empty one]
+    /// Disk path or id, one for all computers or one each [default: only empty disk]
     #[arg(long, value_name = "DISK,…", value_delimiter = ',')]
     metal_disk: Vec<String>,
-    /// Erase that disk without asking if it holds data, and let a controller cut
-    /// the power of a computer that is on
+    /// Erase a non-empty disk without asking; allow power-cycling a running computer
     #[arg(long)]
     metal_erase: bool,
     /// Directory or id of the image to boot and install [default: the metal

@@ -16,7 +16,7 @@ pub struct Proxmox {
     /// URL of a node, such as https://pve.example:8006
     #[arg(id = "proxmox-url", long, env = "PROXMOX_URL", value_name = "URL")]
     pub(crate) url: Option<String>,
-    /// API token
+    /// Id of the API token
     #[arg(id = "proxmox-token-id", long, env = "PROXMOX_TOKEN_ID", value_name = "USER@REALM!NAME")]
     pub(crate) token_id: Option<String>,
     /// Secret of the API token
@@ -57,8 +57,7 @@ pub struct Proxmox {
     /// VLAN tag
     #[arg(id = "proxmox-vlan", long, env = "PROXMOX_VLAN", value_name = "TAG")]
     pub(crate) vlan: Option<u16>,
-    /// Address; further machines of the command get the following ones
-    /// [default: DHCP]
+    /// Static address, incremented for each additional machine [default: DHCP]
     #[arg(id = "proxmox-address", long, value_name = "ADDRESS/BITS")]
     pub(crate) address: Option<String>,
     /// Default gateway

@@ -29,8 +29,7 @@ pub(crate) struct Qemu {
     /// Host image: a directory, or an id or version from `image ls`
     #[arg(long = "qemu-image", value_name = "IMAGE")]
     pub(crate) image: Option<String>,
-    /// Boot: kernel (fastest), or from a disk that updates itself: bios
-    /// or uefi
+    /// Boot method: kernel (fastest), or bios or uefi to boot a self-updating disk
     #[arg(long, default_value = "kernel", value_name = "HOW")]
     qemu_boot: crate::Boot,
     /// Emulator [default: qemu-system-x86_64 or qemu-system-aarch64]
@@ -40,16 +39,16 @@ pub(crate) struct Qemu {
     /// default with --cluster), bridge or tap (both need privileges)
     #[arg(long, value_name = "NAME")]
     qemu_network: Option<String>,
-    /// Bridge to join, for the network bridge
+    /// Bridge to join with --qemu-network bridge
     #[arg(long, default_value = "br0", value_name = "NAME")]
     qemu_network_bridge: String,
-    /// Interface to use, for the network tap
+    /// Interface to use with --qemu-network tap
     #[arg(long, default_value = "tap0", value_name = "NAME")]
     qemu_network_interface: String,
-    /// Port of the engine on this workstation [default: a free one]
+    /// Local port to forward to the engine [default: a free port]
     #[arg(long, value_name = "PORT")]
     qemu_engine_port: Option<u16>,
-    /// Port of ssh on this workstation [default: a free one]
+    /// Local port to forward to the ssh server [default: a free port]
     #[arg(long, value_name = "PORT")]
     qemu_ssh_port: Option<u16>,
     /// Additional port of the machine to forward from loopback
@@ -58,25 +57,23 @@ pub(crate) struct Qemu {
     /// Do not forward the ports that containers publish
     #[arg(long)]
     no_auto_ports: bool,
-    /// Ports of this workstation to choose from [default: 20000-31999]
+    /// Range of local ports to use for forwarding [default: 20000-31999]
     #[arg(long, value_name = "FIRST-LAST", env = "QEMU_LOCALPORTS", hide_env_values = true)]
     qemu_localports: Option<PortRange>,
     /// User to log in as; created unless it is core or root
     #[arg(long, default_value = "core", value_name = "USER", env = "QEMU_SSH_USER")]
     #[arg(hide_env_values = true)]
     qemu_ssh_user: String,
-    /// Cache of the disk: default, none, writethrough, writeback,
-    /// directsync or unsafe
+    /// Disk cache mode: default, none, writethrough, writeback, directsync or unsafe
     #[arg(long, default_value = "default", value_name = "MODE")]
     #[arg(value_parser = ["default", "none", "writethrough", "writeback", "directsync", "unsafe"])]
     #[arg(hide_possible_values = true)]
     qemu_cache_mode: String,
-    /// How the disk is read and written: threads, or native (with the
-    /// cache none or directsync)
+    /// Disk I/O mode: threads, or native (requires cache mode none or directsync)
     #[arg(long, default_value = "threads", value_name = "MODE")]
     #[arg(value_parser = ["threads", "native"], hide_possible_values = true)]
     qemu_io_mode: String,
-    /// Accepted for compatibility: there is no window in any case
+    /// Accepted for compatibility: QEMU never opens a window
     #[arg(long, hide = true)]
     qemu_nographic: bool,
     /// Accepted for compatibility: disks are always virtio
@@ -88,7 +85,7 @@ pub(crate) struct Qemu {
     /// Refused: a machine has no screen
     #[arg(long, hide = true, env = "QEMU_DISPLAY_TYPE")]
     qemu_display_type: Option<String>,
-    /// Refused: the image is ours
+    /// Refused: machines boot rmachine's own host image
     #[arg(long, hide = true, env = "QEMU_BOOT2DOCKER_URL")]
     qemu_boot2docker_url: Option<String>,
     /// Refused: machines are configured by Ignition
