@@ -32,7 +32,7 @@ use crate::{cargo, image, setup};
 /// Flags of `bench`.
 #[derive(clap::Args)]
 pub(crate) struct Args {
-    /// Which benchmark [default: the table of all targets, over an hour]
+    /// Benchmark to run [default: the table of all targets, which takes over an hour]
     #[arg(value_enum)]
     name: Option<Name>,
     /// Measure only these parts of the table, and show the last results of the others
@@ -41,34 +41,34 @@ pub(crate) struct Args {
     /// Print one JSON object of named figures instead of a table
     #[arg(long)]
     json: bool,
-    /// Passed on to the benchmark
+    /// Arguments to pass to the benchmark
     #[arg(last = true, requires = "name")]
     rest: Vec<String>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 enum Name {
-    /// Guest time until every API answers, beside guest time to PID 1
+    /// Compare the guest's time until every API responds with its time to reach PID 1
     Boot,
-    /// Size of the image and memory of a machine
+    /// Measure the size of the image and the memory use of a machine
     Footprint,
-    /// `rmachine create` beside a bare boot of the same kernel, and beside a Debian guest with docker.io
+    /// Compare `rmachine create` with booting its kernel alone, and Debian + docker.io
     Create,
-    /// Shared directories beside QEMU's virtiofsd and 9p
+    /// Compare shared directories with QEMU's virtiofsd and 9p
     Shares,
-    /// A workstation's machine beside a Debian guest with dockerd and virtiofsd
+    /// Compare a workstation machine with a Debian guest using dockerd and virtiofsd
     Peer,
-    /// The key-value store beside etcd
+    /// Compare the key-value store with etcd
     Kv,
-    /// Forwarded ports beside QEMU's own forwarding
+    /// Compare port forwarding with QEMU's own forwarding
     Ports,
-    /// A thousand simulated machines on a store of three members
+    /// Simulate 1,000 machines on a key-value store with three members
     Fleet,
-    /// The container engine beside Debian 13's Docker and Podman
+    /// Compare the container engine with Debian 13's Docker and Podman
     Engine,
-    /// Builds through buildx and compose, beside Debian 13's Docker with BuildKit
+    /// Compare buildx and compose builds with Debian 13's Docker and BuildKit
     Buildx,
-    /// Pulls, a compose project and a build of Debian's real programs, beside Debian 13's Docker
+    /// Compare pull, compose and build of real Debian programs with Debian 13's Docker
     Projects,
 }
 

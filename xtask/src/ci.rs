@@ -40,37 +40,39 @@ const INTEGRATION: &[&str] = &["--workspace", "--test", "*"];
 /// Flags of `test`.
 #[derive(clap::Args)]
 pub(crate) struct Args {
-    /// Only format, tidy, and the unit tests of pure and of changed crates; needs no root
+    /// Run only format, tidy and unit tests of pure or changed crates; needs no root
     #[arg(long, conflicts_with_all = ["fast", "system", "long", "arch", "resume", "minutes", "filter"])]
     quick: bool,
-    /// What `--quick` compares with [default: the upstream branch, else origin's default branch, else HEAD]
+    /// Commit that `--quick` compares with to find changed crates
+    ///
+    /// Defaults to the upstream branch, then origin's default branch, then HEAD.
     #[arg(long, requires = "quick", value_name = "COMMIT")]
     since: Option<String>,
-    /// Only unit and contract tests, unoptimised
+    /// Run only unit and contract tests, in an unoptimised build
     #[arg(long, conflicts_with_all = ["system", "long"])]
     fast: bool,
-    /// Only the tests that boot machines
+    /// Run only the tests that boot machines
     #[arg(long)]
     system: bool,
-    /// Also the tests of xtask/long-tests.toml, as before a release
+    /// Also run the long tests in xtask/long-tests.toml, as required for a release
     #[arg(long)]
     long: bool,
-    /// Only the long ones, for a commit that has passed CI
+    /// Run only the long tests, for a commit that has passed CI
     #[arg(long, conflicts_with_all = ["quick", "fast", "arch"])]
     only_long: bool,
-    /// Instead, the tests of arm64: unit tests of engine and store, then machines and a mixed cluster
+    /// Test arm64 instead: engine and store unit tests, machines and a mixed cluster
     #[arg(long, value_parser = ["arm64"], conflicts_with = "long")]
     arch: Option<String>,
-    /// Leave out the tests that have passed on this code
+    /// Skip the tests that have already passed on the current source code
     #[arg(long, conflicts_with = "fast")]
     resume: bool,
-    /// Also count the results on this earlier code, as the table names it
+    /// Also count results from earlier source code, by its digest in the results table
     #[arg(long, requires = "resume", value_name = "CODE", value_delimiter = ',')]
     accept: Vec<String>,
-    /// Start no further batch of tests after this time
+    /// Do not start another batch of tests after N minutes
     #[arg(long, value_name = "N")]
     minutes: Option<u32>,
-    /// Only tests whose name contains this, long ones too
+    /// Run only tests whose name contains FILTER, including long tests
     filter: Vec<String>,
 }
 

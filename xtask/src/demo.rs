@@ -17,7 +17,7 @@ use crate::{cargo, image};
 /// Flags of `demo`.
 #[derive(clap::Args)]
 pub(crate) struct Args {
-    /// Leave the machines running and tell how to use them
+    /// Leave the machines running and print how to use them
     #[arg(long)]
     keep: bool,
     /// Seconds that each step may take

@@ -20,7 +20,7 @@ use crate::{cargo, cross, prerequisites};
 /// Flags of `image`.
 #[derive(clap::Args, Default)]
 pub(crate) struct Args {
-    /// Which computers it is for
+    /// Kind of computer to build the image for
     #[arg(long, value_enum, default_value_t = FlavorArg::Vm)]
     flavor: FlavorArg,
     /// CPU architecture: amd64 or arm64 [default: this computer's]
@@ -29,7 +29,7 @@ pub(crate) struct Args {
     /// Kernel series: 6.1 of Debian 12, or 6.12 of Debian 13 [default: 6.12]
     #[arg(long, value_name = "SERIES")]
     kernel: Option<Series>,
-    /// Build unoptimised programs, which is faster; without KVM they are too slow for a cluster
+    /// Build faster, without optimisation; the image then needs KVM to run a cluster
     #[arg(long)]
     quick: bool,
 }
@@ -39,7 +39,7 @@ enum FlavorArg {
     /// Virtual machines
     #[default]
     Vm,
-    /// Real hardware, and the tree to boot it over PXE
+    /// Physical hardware, including the files for booting over PXE
     Metal,
 }
 

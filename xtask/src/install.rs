@@ -22,10 +22,10 @@ const IMAGES: &str = "lib/rmachine/image";
 /// Flags of `install`.
 #[derive(clap::Args)]
 pub(crate) struct Args {
-    /// Where `bin/rmachine` and `lib/rmachine` go [default: ~/.local]
+    /// Directory to install `bin/rmachine` and `lib/rmachine` in [default: ~/.local]
     #[arg(long, value_name = "DIR")]
     prefix: Option<PathBuf>,
-    /// Leave out the image for real computers, and the download of its drivers
+    /// Skip the image for physical hardware, and do not download its drivers
     #[arg(long)]
     no_metal: bool,
 }

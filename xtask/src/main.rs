@@ -48,43 +48,45 @@ enum Task {
     Install(install::Args),
     /// Install the Debian packages that tests and benchmarks need
     Setup(setup::Args),
-    /// Prepare a disposable CI container: add clippy and rustfmt, and open /dev/kvm to all users
+    /// Prepare a disposable CI container
+    ///
+    /// Installs clippy and rustfmt, and makes /dev/kvm accessible to all users.
     SetupRunner,
     /// Build the programs of the image and assemble a release
     Image(image::Args),
-    /// Give a finished release Debian's newest kernel, and publish it
+    /// Rebuild an existing release with Debian's newest kernel, and publish the result
     NewKernel(new_kernel::Args),
-    /// Make what users install: packages, an archive, the image, digests and a signature
+    /// Build the release files: packages, archive, image, digests and signature
     Release(release::Args),
-    /// Write into the source where releases are published, and their public key
+    /// Record the release repository and the public signing key in the source code
     Publisher(publish::PublisherArgs),
     /// Build the release of a tag, and upload it to GitHub
     Publish(publish::Args),
-    /// Show the product: create a cluster, use it, remove it
+    /// Run a demo that creates, uses and removes a cluster
     Demo(demo::Args),
-    /// Run the gates and the tests
+    /// Run the static checks and the tests
     Test(ci::Args),
     /// Run what CI runs: the same as `test`
     Ci(ci::Args),
-    /// Measure ours and the reference implementation, alternating
+    /// Benchmark rmachine against the reference implementations, in alternating runs
     Bench(bench::Args),
     /// Fuzz the parsers
     Fuzz(fuzz::Args),
     /// Write help pages, man pages, shell completions and the list of crates
     Docs(docs::Args),
-    /// Record which functions a boot runs, so that they are linked side by side
+    /// Record which functions run at boot, so that the linker places them together
     StartupOrder,
-    /// Check what no lint can: layers, purity, duplicate versions, links, licences
+    /// Check crate layers, crate purity, duplicate versions, links and licences
     Tidy,
     /// Type-check the crates with architecture-specific code for arm64
     CheckArm64,
-    /// Compile and lint the unit tests, which `test` does behind the other tests
+    /// Compile and lint the unit tests (`test` runs this in the background)
     #[command(hide = true)]
     LintRest,
-    /// Pack the programs and the image as they are, which `test` does behind the contract tests
+    /// Pack the already built programs and image (`test` does so during contract tests)
     #[command(hide = true)]
     PackBuilt,
-    /// Build the release that the tests of upgrades start from
+    /// Build the release that the upgrade tests start from
     PreviousRelease,
 }
 

@@ -19,21 +19,21 @@ const INSTALLED: &str = "/usr/lib/rmachine/image";
 /// Flags of `new-kernel`.
 #[derive(clap::Args)]
 pub(crate) struct Args {
-    /// Directory of the release [default: this checkout's image, else the installed one]
+    /// Release to rebuild [default: this checkout's image, or else the installed image]
     #[arg(long, value_name = "DIR")]
     from: Option<PathBuf>,
-    /// Take that image of this architecture, amd64 or arm64 [default: this computer's]
+    /// Architecture of the image to rebuild: amd64 or arm64 [default: this computer's]
     #[arg(long, conflicts_with = "from")]
     arch: Option<Arch>,
-    /// Kernel series, 6.1 or 6.12 [default: that of the release]
+    /// Kernel series, 6.1 or 6.12 [default: the release's current series]
     #[arg(long, value_name = "SERIES")]
     kernel: Option<Series>,
-    /// Add it to this release source, unless that has its version
+    /// Publish the result to this release source, unless the version is already there
     #[arg(long, value_name = "DIR")]
     publish: Option<PathBuf>,
     #[command(flatten)]
     sources: Sources,
-    /// Further flags of `rmachine image publish`
+    /// Additional flags to pass to `rmachine image publish`
     #[arg(last = true, requires = "publish")]
     publish_flags: Vec<OsString>,
 }

@@ -26,7 +26,7 @@ const KEY_TEXT: &str = "RMACHINE_SIGNING_KEY_PEM";
 pub(crate) struct PublisherArgs {
     /// Address of the repository, such as `https://github.com/OWNER/rmachine`
     repository: String,
-    /// Private signing key; if it is missing, it is created together with a spare
+    /// Private signing key; if the file is missing, the key and a spare key are created
     #[arg(long, env = KEY_FILE, value_name = "FILE")]
     key: PathBuf,
 }
@@ -34,7 +34,7 @@ pub(crate) struct PublisherArgs {
 /// Flags of `publish`.
 #[derive(clap::Args)]
 pub(crate) struct Args {
-    /// The tag that is checked out: `v` and the version in Cargo.toml
+    /// Git tag that is checked out: `v` followed by the version in Cargo.toml
     tag: String,
 }
 

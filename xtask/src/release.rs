@@ -44,16 +44,16 @@ const PROGRAMS: [(&str, &str); 5] = [
 /// Flags of `release`.
 #[derive(clap::Args)]
 pub(crate) struct Args {
-    /// Where it goes, in a directory named by its version [default: target/dist]
+    /// Write the release to DIR/VERSION [default: target/dist]
     #[arg(long, value_name = "DIR")]
     output: Option<PathBuf>,
     /// Kernel series, as for `image`
     #[arg(long, value_name = "SERIES")]
     kernel: Option<images::Series>,
-    /// Only for this architecture, amd64 or arm64 [default: both]
+    /// Build only for this architecture, amd64 or arm64 [default: both]
     #[arg(long)]
     arch: Option<Arch>,
-    /// Add the metal image and boot disks, and write all files into one directory, VERSION-flat
+    /// Add the metal image and boot disks, and put all files in directory VERSION-flat
     #[arg(long)]
     flat: bool,
     #[command(flatten)]

@@ -35,28 +35,30 @@ struct Args {
     /// Print one JSON object instead of a table
     #[arg(long)]
     json: bool,
-    /// Fewer rounds and less data: about two minutes
+    /// Run fewer rounds with less data, which takes about two minutes
     #[arg(long)]
     quick: bool,
     /// Run only these workloads, comma separated
     #[arg(long, value_enum, value_delimiter = ',')]
     only: Vec<work::Kind>,
-    /// Our engine; default: engined beside this program
+    /// Path to engined [default: engined in this program's directory]
     #[arg(long, value_name = "PROGRAM")]
     ours: Option<PathBuf>,
-    /// The other engine; default: dockerd in PATH
+    /// Engine to compare with, as a path or a name in PATH
     #[arg(long, alias = "elder", value_name = "PROGRAM", default_value = "dockerd")]
     reference: PathBuf,
-    /// Also Podman, for containers and images: usr/bin/podman of unpacked packages
+    /// Also measure Podman in the container and image workloads
+    ///
+    /// PROGRAM is usr/bin/podman in a directory of unpacked packages.
     #[arg(long, value_name = "PROGRAM", conflicts_with = "alone")]
     podman: Option<PathBuf>,
     /// Measure only engined
     #[arg(long)]
     alone: bool,
-    /// Where the engines keep their data; on a disk, as fsync is part of the work
+    /// Directory for the engines' data; use a disk, because fsync is measured too
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
-    /// What xtask/projects/prepare created, for pull, compose and install
+    /// Output of xtask/projects/prepare, for the pull, compose and install workloads
     #[arg(long, value_name = "DIR")]
     inputs: Option<PathBuf>,
 }

@@ -16,7 +16,7 @@ use clap::{Command, Parser};
 struct Args {
     /// The root of the checkout
     workspace: PathBuf,
-    /// Where man pages and completions go
+    /// Output directory for man pages and shell completions
     output: PathBuf,
     /// Only compare the committed help pages with the generated ones
     #[arg(long)]

@@ -23,7 +23,7 @@ pub(crate) const DIR: &str = "sources";
 /// The flags that `release` and `new-kernel` have for sources.
 #[derive(clap::Args, Default)]
 pub(crate) struct Sources {
-    /// Leave out the source code, for a release that you do not pass on
+    /// Omit the source code, for a release that you will not distribute
     #[arg(long)]
     no_sources: bool,
     /// Fail instead of warning if some source code cannot be fetched

@@ -22,31 +22,31 @@ use crate::pair::Pair;
 /// A kind of work.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum Kind {
-    /// Memory of an engine that has done nothing yet
+    /// Measure the memory of a newly started engine
     Idle,
-    /// One container: start, exec, kill
+    /// Time start, exec and kill of one container
     Life,
-    /// A hundred containers at once
+    /// Run 100 containers at once
     Many,
-    /// Building an image of ten steps
+    /// Build an image with ten steps
     Build,
-    /// Loading and pulling a large image
+    /// Load and pull a large image
     Image,
-    /// Writing and reading logs
+    /// Write and read logs
     Logs,
-    /// A published port
+    /// Measure traffic through a published port
     Network,
-    /// Memory of an engine that has done all this
+    /// Measure the engine's memory after the workloads above
     Rest,
-    /// A start and a list beside a hundred and a thousand containers; only if named
+    /// Time a start and a listing with 100 and 1,000 containers (not run by default)
     Growth,
-    /// Builds through today's buildx and compose, beside a dockerd of 23 or later; only if named
+    /// Build with current buildx and compose, against dockerd 23+ (not run by default)
     Buildx,
-    /// Pulling a Debian image of 30,000 files; only if named
+    /// Pull a Debian image of 30,000 files (not run by default)
     Pull,
-    /// A real project's `compose up` and `down`; only if named
+    /// Run `compose up` and `down` on a real project (not run by default)
     Compose,
-    /// A build that runs apt and pip; only if named
+    /// Build an image with apt and pip (not run by default)
     Install,
 }
 

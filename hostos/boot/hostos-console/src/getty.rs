@@ -26,7 +26,7 @@ const DELAY: Duration = Duration::from_secs(3);
 const IDLE_SECONDS: u32 = 60;
 const ATTEMPTS: usize = 5;
 
-/// Ask for a login on a terminal
+/// Show a login prompt on a terminal
 #[derive(Debug, Parser)]
 #[command(name = "agetty", version)]
 pub(crate) struct Options {
@@ -36,10 +36,10 @@ pub(crate) struct Options {
     /// Do not clear the screen, which is the default
     #[arg(short = 'J', long = "noclear")]
     _noclear: bool,
-    /// Keep the speed of the line
+    /// Keep the terminal's current baud rate
     #[arg(short = 's', long)]
     keep_baud: bool,
-    /// The terminal below /dev, its speed, and the value of TERM
+    /// Terminal device relative to /dev, baud rate, and value of TERM
     #[arg(required = true, num_args = 1..=3, value_name = "LINE [SPEED] [TERM]")]
     words: Vec<String>,
 }

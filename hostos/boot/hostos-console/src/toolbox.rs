@@ -21,22 +21,24 @@ const LOGIN: [&str; 3] = ["sh", "-c", "command -v bash >/dev/null && exec bash -
 const SETTINGS: &str = "\
 Settings, as KEY=value in /etc/default/toolbox and ~/.toolboxrc:
   TOOLBOX_DOCKER_IMAGE  An image that has sh [default: fedora]
-  TOOLBOX_DOCKER_TAG    Its tag [default: latest]
+  TOOLBOX_DOCKER_TAG    Tag of the image [default: latest]
   TOOLBOX_USER          The user in the container [default: root]
-  TOOLBOX_BIND          Options --bind= and --bind-ro=
-  TOOLBOX_ENV           Options --setenv=";
+  TOOLBOX_BIND          Mounts, as --bind= and --bind-ro= options
+  TOOLBOX_ENV           Environment variables, as --setenv= options";
 
-/// Run a shell or a command in a debugging container, with the machine's root in /media/root
+/// Run a shell or a command in a debugging container
+///
+/// The machine's root directory is mounted at /media/root.
 #[derive(Debug, Default, Parser)]
 #[command(name = "toolbox", version, after_help = SETTINGS)]
 pub(crate) struct Options {
-    /// Mount a path of the machine
+    /// Mount a path from the machine into the container
     #[arg(long, value_name = "PATH[:TARGET]")]
     bind: Vec<String>,
-    /// Mount a path of the machine read-only
+    /// Mount a path from the machine into the container, read-only
     #[arg(long, value_name = "PATH[:TARGET]")]
     bind_ro: Vec<String>,
-    /// Set a variable
+    /// Set an environment variable in the container
     #[arg(long, value_name = "NAME=VALUE")]
     setenv: Vec<String>,
     /// The command and its arguments [default: a shell]

@@ -34,19 +34,19 @@ struct Call {
     /// Do not print the values that are set
     #[arg(short, long)]
     quiet: bool,
-    /// Set parameters; every word is an assignment
+    /// Set parameters, treating every argument as NAME=VALUE
     #[arg(short, long)]
     write: bool,
-    /// Read assignments from files; from /etc/sysctl.conf if none is named, from standard input for `-`
+    /// Load settings from files (`-` is standard input) [default: /etc/sysctl.conf]
     #[arg(short = 'p', visible_short_alias = 'f', long)]
     load: bool,
-    /// Read assignments from all files of the system, as at boot
+    /// Load settings from all system configuration files, as at boot
     #[arg(long)]
     system: bool,
     /// Show what would be set, and set nothing
     #[arg(long)]
     dry_run: bool,
-    /// Only parameters whose name has this in it, or fits this pattern
+    /// Show only parameters whose name contains PATTERN or matches it as a glob
     #[arg(short = 'r', long, value_name = "PATTERN")]
     pattern: Option<String>,
     /// Accepted for compatibility
@@ -55,7 +55,7 @@ struct Call {
     /// Accepted for compatibility
     #[arg(long, hide = true)]
     deprecated: bool,
-    /// Names, assignments, or with -p files
+    /// Parameters to show or set; with -p, files to load
     #[arg(value_name = "NAME[=VALUE]", allow_hyphen_values = false)]
     words: Vec<String>,
 }

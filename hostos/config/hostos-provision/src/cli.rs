@@ -18,7 +18,7 @@ use crate::load::{LoadError, Loaded, load_with};
 use crate::metadata;
 use crate::root::Root;
 
-/// What belongs to the operating system of a machine.
+/// Manage the machine's operating system
 #[derive(Parser)]
 #[command(name = "hostos", version, disable_help_subcommand = true)]
 struct Cli {
@@ -42,21 +42,21 @@ enum Area {
 
 #[derive(Subcommand)]
 enum Command {
-    /// Say whether a config is valid, and what is wrong with it.
+    /// Check a config and report its problems
     Validate(Input),
     /// Print a Butane or cloud-config file as Ignition JSON.
     Translate(Input),
-    /// Say what a config would do to a machine.
+    /// Show what a config would do to a machine
     Plan {
-        /// How to print it.
+        /// Output format
         #[arg(long, value_enum, default_value_t = Format::Text)]
         format: Format,
         #[command(flatten)]
         input: Input,
     },
-    /// Make a root directory, and the disks that the config names, as it says.
+    /// Apply a config to a root directory and to the disks that the config lists
     Apply {
-        /// The root directory.
+        /// Root directory to apply the config to
         #[arg(long, value_name = "DIR")]
         root: PathBuf,
         #[command(flatten)]
@@ -66,10 +66,10 @@ enum Command {
 
 #[derive(Args)]
 struct Input {
-    /// Directory of a Butane config's local files [default: the config's]
+    /// Directory of a Butane config's local files [default: the config's directory]
     #[arg(long, short = 'd', value_name = "DIR")]
     files_dir: Option<PathBuf>,
-    /// The config, `-` for standard input.
+    /// Config file, or `-` for standard input
     file: PathBuf,
 }
 

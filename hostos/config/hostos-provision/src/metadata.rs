@@ -17,7 +17,7 @@ const LIMIT: Duration = Duration::from_secs(30);
 pub(crate) enum Command {
     /// Write the machine's attributes to /run/metadata.
     Attributes,
-    /// Replace the provider's ssh keys of the current user.
+    /// Replace the current user's ssh keys that come from the cloud provider
     SshKeys,
     /// Set the host name.
     Hostname,

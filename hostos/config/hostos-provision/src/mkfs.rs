@@ -18,10 +18,10 @@ struct Call {
     /// The label, of at most 16 bytes
     #[arg(short = 'L', long)]
     label: Option<String>,
-    /// The UUID; a random one unless given
+    /// UUID of the new filesystem [default: random]
     #[arg(short = 'U', long)]
     uuid: Option<String>,
-    /// At a terminal, overwrite a filesystem that is there
+    /// Overwrite an existing filesystem (required only when run from a terminal)
     #[arg(short = 'F', visible_short_alias = 'f', long, action = ArgAction::Count)]
     force: u8,
     /// Print nothing but errors

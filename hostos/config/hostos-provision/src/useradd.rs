@@ -28,7 +28,7 @@ struct Target {
     /// Change the account files below this directory
     #[arg(short = 'P', long, value_name = "DIRECTORY", default_value = "/")]
     prefix: PathBuf,
-    /// The name
+    /// Name of the user or group
     name: String,
 }
 
@@ -72,13 +72,13 @@ struct AddUser {
     /// Create a group of the same name, which is the default
     #[arg(short = 'U', long, conflicts_with_all = ["no_user_group", "gid"])]
     user_group: bool,
-    /// Do not create such a group
+    /// Do not create a group with the user's name
     #[arg(short = 'N', long)]
     no_user_group: bool,
-    /// Write no login records, of which there are none
+    /// Ignored: this system keeps no login records
     #[arg(short = 'l', long)]
     no_log_init: bool,
-    /// Take the id from the system's range
+    /// Create a system user, with an id from the system range
     #[arg(short = 'r', long)]
     system: bool,
     #[command(flatten)]
@@ -91,7 +91,7 @@ struct AddUser {
 struct ChangeUser {
     #[command(flatten)]
     fields: Fields,
-    /// Keep the groups that the user is in
+    /// Add the user to the groups in --groups, keeping existing memberships
     #[arg(short, long, requires = "groups")]
     append: bool,
     /// The home directory
@@ -103,7 +103,7 @@ struct ChangeUser {
     /// Lock the password
     #[arg(short = 'L', long, conflicts_with_all = ["unlock", "password"])]
     lock: bool,
-    /// Unlock it
+    /// Unlock the password
     #[arg(short = 'U', long, conflicts_with = "password")]
     unlock: bool,
     #[command(flatten)]
@@ -117,7 +117,7 @@ struct DeleteUser {
     /// Delete the user even if it has running processes
     #[arg(short, long)]
     force: bool,
-    /// Delete the home directory too, if it is this user's alone
+    /// Also delete the home directory, if it belongs only to this user
     #[arg(short, long)]
     remove: bool,
     #[command(flatten)]
@@ -153,7 +153,7 @@ struct AddGroup {
     /// The group id
     #[arg(short, long)]
     gid: Option<u32>,
-    /// Take the id from the system's range
+    /// Create a system group, with an id from the system range
     #[arg(short = 'r', long)]
     system: bool,
     #[command(flatten)]

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 
 use clap::Parser;
 
-/// Serve ssh to those whose keys are on this machine
+/// Run an ssh server for users whose public keys are on this machine
 #[derive(Clone, Debug, Parser)]
 #[command(name = "sshd", version)]
 pub(crate) struct Options {
@@ -16,11 +16,10 @@ pub(crate) struct Options {
     /// Only check the configuration
     #[arg(short = 't', long)]
     pub(crate) test: bool,
-    /// Address to listen on; may be given more than once [default: as
-    /// configured, else [::]:22]
+    /// Address to listen on (repeatable) [default: from the configuration, or [::]:22]
     #[arg(long, value_name = "ADDRESS")]
     pub(crate) listen: Vec<SocketAddr>,
-    /// Host key; made if there is none
+    /// Host key file, created if it does not exist
     #[arg(long, value_name = "FILE", default_value = crate::host_key::PATH)]
     pub(crate) host_key: PathBuf,
     /// Directory that holds passwd, group and environment

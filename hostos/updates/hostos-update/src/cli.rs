@@ -21,13 +21,13 @@ Settings, as KEY=value in /etc/rmachine/update.conf:
   INTERVAL              Time between checks [default: 1h]
   REBOOT_STRATEGY       reboot, or off to wait for `apply` [default: reboot]
   REBOOT_WINDOW_START   When restarts may begin, such as \"Thu 04:00\"
-  REBOOT_WINDOW_LENGTH  For how long, such as 1h30m
-  LOCK_GROUP            Machines that restart in turn [default: default]
-  LOCK_URL              A FleetLock server that must agree too
-  TRIES                 Boots that a new release gets, 1 to 3 [default: 3]
-  HEALTH_TIMEOUT        Time that it has to become healthy [default: 5min]
-  HEALTH_SETTLE         Time that it must stay healthy [default: 30s]
-  HEALTH_IGNORE         Units and containers that need not run again";
+  REBOOT_WINDOW_LENGTH  Length of the reboot window, such as 1h30m
+  LOCK_GROUP            Group whose machines restart in turn [default: default]
+  LOCK_URL              FleetLock server that must also allow a restart
+  TRIES                 Boot attempts for a new release, 1 to 3 [default: 3]
+  HEALTH_TIMEOUT        Time for a release to become healthy [default: 5min]
+  HEALTH_SETTLE         Time a release must stay healthy [default: 30s]
+  HEALTH_IGNORE         Units and containers that the health check ignores";
 
 #[derive(Subcommand)]
 enum Command {
@@ -37,23 +37,23 @@ enum Command {
         #[arg(long)]
         json: bool,
     },
-    /// Install the host on a disk
+    /// Install the host OS on a disk
     Install(Install),
     /// Restart as a fresh installation, keeping only the ssh host key
     Reset(Reset),
     /// Erase the whole boot disk, and power off
     Erase {
-        /// Confirm that the system and its data are to be lost
+        /// Confirm that the system and its data will be erased
         #[arg(long)]
         yes: bool,
     },
     /// Remove the machine's identity and power off, so its disk can be copied
     Template {
-        /// Confirm that the name, ids and ssh host key are to be lost
+        /// Confirm that the machine's name, ids and ssh host key will be removed
         #[arg(long)]
         yes: bool,
     },
-    /// Update the host, or return to its previous release
+    /// Update the host OS, or roll back to the previous release
     #[command(subcommand, after_help = SETTINGS)]
     Update(Update),
 }
@@ -66,9 +66,9 @@ enum Update {
         #[arg(long, default_value = "text")]
         format: Format,
     },
-    /// Show what the channel offers, without installing it
+    /// Show the release available on the update channel, without installing it
     Check,
-    /// Install a release and restart, without waiting for the window
+    /// Install a release and restart, without waiting for the reboot window
     Apply(Apply),
     /// Drop the pending update
     Cancel,
@@ -78,21 +78,21 @@ enum Update {
     BootMenu,
     /// Let this machine and its cluster try a rejected release again
     Allow {
-        /// Its version, or its id as `status` shows it
+        /// Version of the release, or its id as shown by `status`
         release: String,
     },
     /// Release the restart lock of a machine that will not return
     Unlock {
-        /// Its name or id
+        /// Name or id of the machine
         machine: String,
     },
     /// Offer the cluster's restart lock to other FleetLock clients
     LockServer {
-        /// Where to listen; the protocol has no authentication
+        /// Address to listen on; the protocol has no authentication
         #[arg(value_name = "IP:PORT")]
         address: SocketAddr,
     },
-    /// What hostos-update.service runs
+    /// Run the update daemon (used by hostos-update.service)
     #[command(hide = true)]
     Daemon,
 }

@@ -16,15 +16,15 @@ const UPLOAD: &str = "upload";
 
 #[derive(Args, Default)]
 pub(crate) struct Apply {
-    /// URL or directory of a release [default: the newest of the channel]
+    /// URL or directory of a release [default: the channel's newest release]
     pub(crate) release: Option<String>,
-    /// Trust the manifest with this digest, whoever signed it
+    /// Trust the manifest with this digest, regardless of who signed it
     #[arg(long, value_name = "SHA256", requires = "release")]
     pub(crate) digest: Option<String>,
     /// Accept a version older than the running one
     #[arg(long, requires = "release")]
     pub(crate) allow_downgrade: bool,
-    /// Restart at once: no lock, no drain, no regard for the quorum
+    /// Restart immediately, skipping the restart lock, draining and the quorum check
     #[arg(long)]
     pub(crate) force: bool,
 }

@@ -42,16 +42,19 @@ const TRANSIENT: [&str; 11] = [
 
 #[derive(Args, Default)]
 pub(crate) struct Install {
-    /// The whole disk, such as /dev/sda
+    /// Whole disk to install on, such as /dev/sda
     #[arg(required_unless_present = "unattended")]
     pub(crate) device: Option<String>,
-    /// URL or directory of the release [default: that of the medium, disk
-    /// or `rmachine pxe serve` that this machine booted from]
+    /// URL or directory of the release to install
+    ///
+    /// Defaults to the release on the medium, disk or `rmachine pxe serve` server that this machine booted
+    /// from.
     #[arg(long)]
     pub(crate) release: Option<String>,
-    /// Start afresh from this Ignition, Butane or cloud-config file; - is
-    /// standard input [default: a USB stick's config, or else keep this
-    /// machine's configuration and identity]
+    /// Set up a new machine from this Ignition, Butane or cloud-config file
+    ///
+    /// Use - for standard input. Defaults to the config on a USB stick. Without any config, the
+    /// installation keeps this machine's configuration and identity.
     #[arg(long, value_name = "FILE")]
     pub(crate) ignition: Option<PathBuf>,
     /// Add a kernel argument
@@ -60,7 +63,7 @@ pub(crate) struct Install {
     /// Overwrite a disk that holds data
     #[arg(long)]
     pub(crate) wipe: bool,
-    /// Leave UEFI's boot order alone, for a disk of another computer
+    /// Do not change the UEFI boot order; use when the disk is for another computer
     #[arg(long)]
     pub(crate) no_boot_entry: bool,
     /// Restart afterwards

@@ -18,7 +18,7 @@ pub(crate) struct Reset {
     /// Ignition, Butane or cloud-config file; - is standard input
     #[arg(long, value_name = "FILE")]
     pub(crate) ignition: PathBuf,
-    /// Confirm that the machine's data is to be lost
+    /// Confirm that the machine's data will be erased
     #[arg(long)]
     pub(crate) yes: bool,
 }

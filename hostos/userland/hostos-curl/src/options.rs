@@ -11,14 +11,14 @@ use crate::cookies::Jar;
 use crate::form::Field;
 use crate::proxy::ProxyOptions;
 
-/// Transfer what a URL names, over http or https
+/// Transfer data from or to a URL over http or https
 #[derive(Debug, Parser)]
 #[command(name = "curl", version, disable_version_flag = true, args_override_self = true)]
 pub(crate) struct Options {
-    /// What to transfer; http:// is assumed
+    /// URLs to transfer; the default scheme is http://
     #[arg(value_name = "URL")]
     positional: Vec<String>,
-    /// What to transfer, as an option
+    /// URL to transfer, as an alternative to the positional argument
     #[arg(long = "url", value_name = "URL")]
     named: Vec<String>,
     /// The positional and `--url` URLs, in command-line order.
@@ -74,34 +74,36 @@ pub(crate) struct RequestOptions {
     /// Request the headers only
     #[arg(short = 'I', long)]
     pub(crate) head: bool,
-    /// Put the data into the URL and GET it
+    /// Send the data in the URL's query string, with a GET request
     #[arg(short = 'G', long)]
     pub(crate) get: bool,
-    /// Send this; @FILE sends a file without its line breaks
+    /// Send DATA as the request body; @FILE sends a file without its line breaks
     #[arg(short = 'd', long = "data", alias = "data-ascii", value_name = "DATA", allow_hyphen_values = true)]
     data: Vec<String>,
-    /// Send this as it is, @ included
+    /// Like --data, but treat a leading @ literally
     #[arg(long, value_name = "DATA", allow_hyphen_values = true)]
     data_raw: Vec<String>,
-    /// Send this; @FILE sends a file as it is
+    /// Like --data, but @FILE sends the file unchanged
     #[arg(long, value_name = "DATA", allow_hyphen_values = true)]
     data_binary: Vec<String>,
-    /// Send this escaped: CONTENT, =CONTENT, NAME=CONTENT, @FILE, NAME@FILE
+    /// Send URL-encoded data: CONTENT, =CONTENT, NAME=CONTENT, @FILE, NAME@FILE
     #[arg(long, value_name = "DATA", allow_hyphen_values = true)]
     data_urlencode: Vec<String>,
-    /// Send this as JSON, and request JSON
+    /// Send DATA as JSON, and request a JSON response
     #[arg(long, value_name = "DATA", allow_hyphen_values = true)]
     json: Vec<String>,
-    /// Send a multipart form: NAME=TEXT, NAME=@FILE or NAME=<FILE, then ;type= and ;filename=
+    /// Send a multipart form field: NAME=TEXT, NAME=@FILE or NAME=<FILE
+    ///
+    /// Append ;type= or ;filename= to set the field's content type or file name.
     #[arg(short = 'F', long, value_name = "NAME=CONTENT", value_parser = Field::parse, conflicts_with_all = NOT_WITH_FORMS)]
     form: Vec<Field>,
     /// Like --form, but take the value literally
     #[arg(long, value_name = "NAME=TEXT", value_parser = Field::literal, conflicts_with_all = NOT_WITH_FORMS)]
     form_string: Vec<Field>,
-    /// PUT this file, one for each URL; - is the standard input
+    /// Upload a file with PUT (one file per URL); - is standard input
     #[arg(short = 'T', long, value_name = "FILE")]
     pub(crate) upload_file: Vec<PathBuf>,
-    /// Send this header; `Name:` leaves one out
+    /// Send this header; `Name:` without a value removes the header
     #[arg(short = 'H', long = "header", value_name = "LINE")]
     pub(crate) headers: Vec<String>,
     /// User-Agent header to send
@@ -110,7 +112,7 @@ pub(crate) struct RequestOptions {
     /// Referer header to send; append ;auto to update it on redirects
     #[arg(short = 'e', long, value_name = "URL")]
     pub(crate) referer: Option<String>,
-    /// Cookies to send; '' returns those that servers set
+    /// Cookies to send; use '' to send back the cookies that servers set
     #[arg(short = 'b', long, value_name = "NAME=VALUE", value_parser = cookies)]
     pub(crate) cookie: Vec<String>,
     /// User and password for basic authentication
@@ -122,10 +124,10 @@ pub(crate) struct RequestOptions {
     /// Request only these bytes, such as 0-499
     #[arg(short = 'r', long, allow_hyphen_values = true)]
     pub(crate) range: Option<String>,
-    /// Request it only if it is newer than this file or HTTP date
+    /// Download only if the remote file is newer than this file or HTTP date
     #[arg(short = 'z', long, value_name = "FILE|DATE", value_parser = time_condition, allow_hyphen_values = true)]
     pub(crate) time_cond: Option<TimeCondition>,
-    /// Take brackets and braces in a URL as they are
+    /// Treat brackets and braces in URLs literally
     #[arg(short = 'g', long)]
     globoff: bool,
     /// Follow redirects
@@ -140,7 +142,7 @@ pub(crate) struct RequestOptions {
     /// Allow only these protocols in redirects
     #[arg(long, value_name = "PROTOCOLS", allow_hyphen_values = true)]
     pub(crate) proto_redir: Option<String>,
-    /// Request a compressed answer (none is requested here)
+    /// Ignored: a compressed response is never requested
     #[arg(long, hide = true)]
     compressed: bool,
     #[arg(long = "http1.1", hide = true)]
@@ -150,13 +152,13 @@ pub(crate) struct RequestOptions {
 /// How to get there, and whom to believe.
 #[derive(Debug, Args)]
 pub(crate) struct ConnectionOptions {
-    /// Connect within this time
+    /// Time limit for connecting
     #[arg(long, value_name = "SECONDS", value_parser = seconds)]
     pub(crate) connect_timeout: Option<Duration>,
     /// Time limit for the transfer
     #[arg(short = 'm', long, value_name = "SECONDS", value_parser = seconds)]
     pub(crate) max_time: Option<Duration>,
-    /// Give up after this long below --speed-limit
+    /// Abort if the speed stays below --speed-limit for this long
     #[arg(short = 'y', long = "speed-time", value_name = "SECONDS", value_parser = seconds)]
     pub(crate) read_timeout: Option<Duration>,
     /// Minimum speed in bytes per second
@@ -164,10 +166,10 @@ pub(crate) struct ConnectionOptions {
     pub(crate) speed_limit: Option<u32>,
     #[command(flatten)]
     pub(crate) proxy: ProxyOptions,
-    /// Connect to this socket, whatever the URL says
+    /// Connect to this unix socket instead of the URL's host
     #[arg(long, value_name = "PATH")]
     pub(crate) unix_socket: Option<PathBuf>,
-    /// Take this address for a host: HOST:PORT:ADDRESS
+    /// Resolve HOST:PORT to ADDRESS
     #[arg(long, value_name = "HOST:PORT:ADDRESS")]
     pub(crate) resolve: Vec<String>,
     /// Use IPv4 only
@@ -185,7 +187,7 @@ pub(crate) struct ConnectionOptions {
     /// Client certificate; the file may also hold its key
     #[arg(short = 'E', long, value_name = "FILE")]
     pub(crate) cert: Option<PathBuf>,
-    /// The key of the certificate
+    /// Private key of the client certificate
     #[arg(long, value_name = "FILE")]
     pub(crate) key: Option<PathBuf>,
     /// Use TLS 1.2 or newer (the default)
@@ -202,7 +204,7 @@ pub(crate) struct OutputOptions {
     /// Write to this file, one for each URL; - is the standard output
     #[arg(short = 'o', long = "output", value_name = "FILE")]
     files: Vec<PathBuf>,
-    /// Write to a file named as the URL ends, once for each URL
+    /// Write to a file named after the last part of the URL (give once per URL)
     #[arg(short = 'O', long, num_args = 0, default_missing_value = "true")]
     remote_name: Vec<bool>,
     /// The output files in command-line order: a path for each `-o`, and `None` for each `-O`.
@@ -211,7 +213,7 @@ pub(crate) struct OutputOptions {
     /// Use -O for all URLs without -o
     #[arg(long)]
     pub(crate) remote_name_all: bool,
-    /// Give the file the server's time
+    /// Set the output file's modification time to that of the remote file
     #[arg(short = 'R', long)]
     pub(crate) remote_time: bool,
     /// Remove the file of a transfer that fails
@@ -232,7 +234,7 @@ pub(crate) struct OutputOptions {
     /// Print errors even with --silent
     #[arg(short = 'S', long)]
     pub(crate) show_error: bool,
-    /// A status of 400 or more is an error
+    /// Fail if the HTTP status is 400 or higher
     #[arg(short = 'f', long)]
     pub(crate) fail: bool,
     /// Like --fail, but write the body
@@ -244,13 +246,13 @@ pub(crate) struct OutputOptions {
     /// Write the headers to this file
     #[arg(short = 'D', long, value_name = "FILE")]
     pub(crate) dump_header: Option<PathBuf>,
-    /// Say what is sent and received
+    /// Show what is sent and received
     #[arg(short = 'v', long)]
     pub(crate) verbose: bool,
     /// Whether to print the response headers, for `wget -S`.
     #[arg(skip)]
     pub(crate) shows_response: bool,
-    /// Write this at the end, with %{VARIABLES}
+    /// Print FORMAT after the transfer, expanding %{VARIABLES}
     #[arg(short = 'w', long, value_name = "FORMAT", allow_hyphen_values = true)]
     pub(crate) write_out: Option<String>,
     #[arg(short = 'N', long, hide = true)]

@@ -15,7 +15,9 @@ use crate::error::{CurlError, TransferError};
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct ProxyOptions {
-    /// Use this proxy, not that of http_proxy, https_proxy or all_proxy: http, https, socks5 or socks5h
+    /// Proxy to use (http, https, socks5 or socks5h)
+    ///
+    /// Overrides `http_proxy`, `https_proxy` and `all_proxy`.
     #[arg(short = 'x', long, value_name = "URL")]
     pub(crate) proxy: Option<String>,
     /// The same as --proxy socks5://HOST:PORT
@@ -24,13 +26,13 @@ pub(crate) struct ProxyOptions {
     /// Like --socks5, but the proxy resolves names
     #[arg(long, value_name = "HOST:PORT")]
     socks5_hostname: Option<String>,
-    /// Use no proxy for these domains and networks, in place of no_proxy
+    /// Domains and networks to reach without a proxy; overrides no_proxy
     #[arg(long, value_name = "LIST")]
     pub(crate) noproxy: Option<String>,
-    /// Log in to the proxy
+    /// User and password for the proxy
     #[arg(short = 'U', long, value_name = "USER:PASSWORD")]
     pub(crate) proxy_user: Option<String>,
-    /// Use CONNECT for http too
+    /// Also tunnel http requests through the proxy with CONNECT
     #[arg(short = 'p', long)]
     proxytunnel: bool,
     /// The proxy variables for `wget`. `None` for `curl`, which reads its environment.

@@ -43,7 +43,7 @@ pub(crate) struct Wget {
     /// Print one line for each file, which is the default (-nv)
     #[arg(long, short_alias = 'v', aliases = ["verbose", "show-progress"])]
     no_verbose: bool,
-    /// Accepted with any style; there is no progress meter
+    /// Ignored: there is no progress meter
     #[arg(long, value_name = "STYLE")]
     progress: Option<String>,
     /// Print the headers of the response
@@ -52,7 +52,7 @@ pub(crate) struct Wget {
     /// Number of attempts; 0 is unlimited
     #[arg(short, long, value_name = "NUMBER", default_value_t = 20)]
     tries: u32,
-    /// Wait at most so long between tries
+    /// Maximum delay between attempts
     #[arg(long, value_name = "SECONDS", value_parser = seconds, default_value = "10")]
     waitretry: Duration,
     /// Try again after a refused connection too
@@ -61,31 +61,31 @@ pub(crate) struct Wget {
     /// Set the connect and read timeouts
     #[arg(short = 'T', long, value_name = "SECONDS", value_parser = seconds, default_value = "900")]
     timeout: Duration,
-    /// Connect within this time
+    /// Time limit for connecting
     #[arg(long, value_name = "SECONDS", value_parser = seconds)]
     connect_timeout: Option<Duration>,
-    /// Give up when the server is silent for so long
+    /// Abort if the server sends no data for this long
     #[arg(long, value_name = "SECONDS", value_parser = seconds)]
     read_timeout: Option<Duration>,
-    /// Follow at most so many redirects
+    /// Maximum number of redirects
     #[arg(long, value_name = "NUMBER", default_value_t = 20)]
     max_redirect: u16,
     /// Send this header
     #[arg(long, value_name = "LINE")]
     header: Vec<String>,
-    /// Send this as User-Agent
+    /// User-Agent header to send
     #[arg(short = 'U', long, value_name = "NAME", default_value = "Wget (rmachine)")]
     user_agent: String,
     /// Use this method
     #[arg(long)]
     method: Option<String>,
-    /// Send this as a form
+    /// Send DATA as a form in the request body
     #[arg(long, value_name = "DATA", visible_alias = "body-data", allow_hyphen_values = true)]
     post_data: Option<String>,
     /// Send the content of this file
     #[arg(long, value_name = "FILE", visible_alias = "body-file", conflicts_with = "post_data")]
     post_file: Option<String>,
-    /// Log in by basic authentication
+    /// User for basic authentication
     #[arg(long, visible_alias = "http-user")]
     user: Option<String>,
     /// The user's password
@@ -106,7 +106,7 @@ pub(crate) struct Wget {
     /// Refuse http, also in a redirect
     #[arg(long)]
     https_only: bool,
-    /// The oldest version of TLS
+    /// Minimum TLS version
     #[arg(long, value_name = "VERSION", value_parser = ["auto", "PFS", "TLSv1_2", "TLSv1_3"])]
     secure_protocol: Option<String>,
     /// Use IPv4 only
@@ -121,13 +121,13 @@ pub(crate) struct Wget {
     /// Set http_proxy, https_proxy, no_proxy or use_proxy
     #[arg(short, long, value_name = "NAME=VALUE", value_parser = setting)]
     execute: Vec<(String, String)>,
-    /// Log in to the proxy
+    /// User for proxy authentication
     #[arg(long, value_name = "USER")]
     proxy_user: Option<String>,
-    /// That user's password
+    /// Password for proxy authentication
     #[arg(long, value_name = "PASSWORD", requires = "proxy_user")]
     proxy_password: Option<String>,
-    /// Send the login without being asked for it, which is always done
+    /// Send credentials without waiting for a challenge (always on)
     #[arg(long)]
     auth_no_challenge: bool,
     /// Do not return the cookies that servers set
@@ -136,7 +136,7 @@ pub(crate) struct Wget {
     /// Do not warn that configuration files are not read
     #[arg(long)]
     no_config: bool,
-    /// What to download; http:// is assumed
+    /// URLs to download; the default scheme is http://
     #[arg(required = true, value_name = "URL")]
     urls: Vec<String>,
 }

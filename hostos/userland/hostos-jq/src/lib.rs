@@ -38,7 +38,7 @@ const FAILED: u8 = 5;
 #[derive(Debug, Parser)]
 #[command(name = "jq", args_override_self = true)]
 struct Call {
-    /// Run the filter once, on null
+    /// Run the filter once, with null as its input
     #[arg(short, long)]
     null_input: bool,
     /// Read lines as strings
@@ -65,7 +65,7 @@ struct Call {
     /// Sort the keys of objects
     #[arg(short = 'S', long)]
     sort_keys: bool,
-    /// Use colours, as at a terminal
+    /// Colour the output, even if it is not a terminal
     #[arg(short = 'C', long)]
     color_output: bool,
     /// Use no colours
@@ -74,7 +74,7 @@ struct Call {
     /// Indent with tabs
     #[arg(long)]
     tab: bool,
-    /// Indent with so many spaces
+    /// Indent with N spaces
     #[arg(long, value_name = "N", default_value_t = 2, value_parser = clap::value_parser!(u8).range(..8))]
     indent: u8,
     /// Flush after each result, and not only after each input
@@ -104,7 +104,7 @@ struct Call {
     /// Put the operands into $ARGS.positional, as JSON
     #[arg(long, conflicts_with = "args")]
     jsonargs: bool,
-    /// Print the version of jq that this one follows
+    /// Print the jq version that this implementation follows
     #[arg(short = 'V', long)]
     version: bool,
     /// The filter

@@ -24,19 +24,19 @@ pub(crate) struct Call {
     /// The type of a new key
     #[arg(short = 't', default_value = "ed25519", value_parser = ["ed25519", "ecdsa", "rsa"])]
     kind: String,
-    /// Its size
+    /// Size of a new key in bits
     #[arg(short)]
     bits: Option<u32>,
-    /// Its comment
+    /// Comment for a new key
     #[arg(short = 'C', allow_hyphen_values = true)]
     comment: Option<String>,
     /// The passphrase, which may be empty
     #[arg(short = 'N', visible_short_alias = 'P', allow_hyphen_values = true)]
     passphrase: Option<String>,
-    /// Use OpenSSH's format, as always
+    /// Use the OpenSSH key format (always on)
     #[arg(short)]
     openssh: bool,
-    /// The file; with -A, a directory that stands for /
+    /// File to read or write; with -A, a directory to use as the root
     #[arg(short)]
     file: Option<String>,
     /// Print results only
@@ -45,7 +45,7 @@ pub(crate) struct Call {
     /// Create the host key, if it is missing
     #[arg(short = 'A', group = "mode")]
     host_key: bool,
-    /// Print the public half of a private key
+    /// Print the public key of a private key
     #[arg(short = 'y', group = "mode")]
     public: bool,
     /// Print fingerprints
@@ -54,7 +54,7 @@ pub(crate) struct Call {
     /// Hash algorithm of fingerprints
     #[arg(short = 'E', default_value = "sha256")]
     hash: HashAlg,
-    /// Print a host's lines of known_hosts
+    /// Print the known_hosts entries for a host
     #[arg(short = 'F', value_name = "HOST", group = "mode")]
     find: Option<String>,
     /// Remove a host from known_hosts

@@ -53,7 +53,7 @@ pub(crate) struct Call {
     /// Read this file in place of ~/.ssh/config and /etc/ssh/ssh_config
     #[arg(short = 'F')]
     file: Option<String>,
-    /// Set a keyword of that file
+    /// Set an option, using a keyword of the configuration file
     #[arg(short, value_name = "KEYWORD=VALUE")]
     option: Vec<String>,
     /// Forward a local port
@@ -68,7 +68,7 @@ pub(crate) struct Call {
     /// Do not read standard input
     #[arg(short)]
     pub(crate) no_input: bool,
-    /// Request a terminal; twice, even without a local one
+    /// Request a terminal; repeat to request it even without a local terminal
     #[arg(short, action = ArgAction::Count)]
     pub(crate) terminal: u8,
     /// Do not request a terminal
@@ -80,12 +80,12 @@ pub(crate) struct Call {
     /// Print no warnings
     #[arg(short)]
     quiet: bool,
-    /// Forward neither X11 nor the agent, as always
+    /// Disable X11 and agent forwarding (always disabled)
     #[arg(short = 'x', short_alias = 'a')]
     no_x11: bool,
     /// HOST, USER@HOST or ssh://USER@HOST:PORT
     destination: String,
-    /// The command; without one, a shell
+    /// Command to run [default: a shell]
     #[arg(trailing_var_arg = true)]
     pub(crate) command: Vec<String>,
 }

@@ -11,7 +11,9 @@ use clap::Parser;
 
 use crate::named;
 
-/// Compress or decompress files; -1 (fast) to -9 (small) choose the level, for zstd up to -19
+/// Compress or decompress files
+///
+/// Set the compression level with -1 (fastest) to -9 (smallest), or up to -19 for zstd.
 #[derive(Debug, Parser)]
 #[command(args_override_self = true)]
 struct Call {
@@ -21,13 +23,13 @@ struct Call {
     /// Compress, which is the default
     #[arg(short = 'z', long, conflicts_with = "unpack")]
     compress: bool,
-    /// Write to the standard output, keep the file
+    /// Write to standard output and keep the input file
     #[arg(short = 'c', long, visible_alias = "to-stdout")]
     stdout: bool,
     /// Write to this file, keep the input
     #[arg(short = 'o', value_name = "FILE", conflicts_with = "stdout")]
     output: Option<PathBuf>,
-    /// Keep the file, as zstd does by default
+    /// Keep the input file (the default for zstd)
     #[arg(short = 'k', long, overrides_with = "rm")]
     keep: bool,
     /// Remove the input file (the default, except for zstd)
@@ -36,16 +38,16 @@ struct Call {
     /// Overwrite existing files
     #[arg(short = 'f', long)]
     force: bool,
-    /// Only check that the files are whole
+    /// Only test the integrity of the compressed files
     #[arg(short = 't', long)]
     test: bool,
-    /// Store no name and print no warning, which is always so
+    /// Do not store the file name or print warnings (always on)
     #[arg(short = 'n', long, short_alias = 'q', alias = "quiet")]
     no_name: bool,
-    /// Name each file that is written
+    /// Print the name of each file that is written
     #[arg(short, long)]
     verbose: bool,
-    /// Use at most so many threads; one is used
+    /// Ignored: only one thread is used
     #[arg(short = 'T', long, value_name = "NUMBER")]
     threads: Option<u16>,
     /// The same as -1
@@ -56,7 +58,7 @@ struct Call {
     best: bool,
     #[arg(long, hide = true, value_parser = clap::value_parser!(u32).range(..20))]
     level: Option<u32>,
-    /// Files; none means standard input to standard output
+    /// Files to process [default: read standard input, write standard output]
     files: Vec<PathBuf>,
 }
 

@@ -13,10 +13,10 @@ use serde_json::Value;
 #[derive(Debug, Parser)]
 #[command(name = "lsblk", disable_version_flag = true)]
 struct List {
-    /// Sizes in bytes
+    /// Print sizes in bytes
     #[arg(short = 'b', long)]
     bytes: bool,
-    /// Disks only
+    /// Show only disks, without their partitions
     #[arg(short = 'd', long)]
     nodeps: bool,
     /// Show filesystems
@@ -25,31 +25,31 @@ struct List {
     /// Do not print the header
     #[arg(short = 'n', long)]
     noheadings: bool,
-    /// Whole paths
+    /// Print full device paths
     #[arg(short = 'p', long)]
     paths: bool,
-    /// Names without a tree
+    /// Print a flat list instead of a tree
     #[arg(short = 'l', long)]
     list: bool,
     /// Separate columns by a single space
     #[arg(short = 'r', long)]
     raw: bool,
-    /// As NAME="value"
+    /// Print NAME="value" pairs
     #[arg(short = 'P', long)]
     pairs: bool,
-    /// As JSON
+    /// Print JSON
     #[arg(short = 'J', long)]
     json: bool,
-    /// Empty devices too
+    /// Include empty devices
     #[arg(short = 'a', long)]
     all: bool,
     /// Leave out the disks with these major numbers
     #[arg(short = 'e', long, value_name = "NUMBERS", value_delimiter = ',')]
     exclude: Vec<u32>,
-    /// Only the disks with these major numbers
+    /// Show only the disks with these major numbers
     #[arg(short = 'I', long, value_name = "NUMBERS", value_delimiter = ',')]
     include: Vec<u32>,
-    /// A list that is sorted by this column
+    /// Print a flat list, sorted by this column
     #[arg(short = 'x', long, value_name = "COLUMN")]
     sort: Option<String>,
     /// Columns to print
@@ -299,29 +299,29 @@ fn readable(bytes: u64) -> String {
     format!("{}{}", text.strip_suffix(".0").unwrap_or(&text), ["B", "K", "M", "G", "T", "P"][unit])
 }
 
-/// Show what is on devices
+/// Identify the contents of block devices
 #[derive(Debug, Parser)]
 #[command(name = "blkid", disable_version_flag = true)]
 struct Identify {
-    /// Only these tags, such as UUID
+    /// Show only these tags, such as UUID
     #[arg(short = 's', value_name = "TAG")]
     tags: Vec<String>,
-    /// How to write them: full, value, export or device
+    /// Output format: full, value, export or device
     #[arg(short = 'o', value_name = "FORMAT", default_value = "full")]
     output: String,
-    /// The device with this label
+    /// Find the device with this label
     #[arg(short = 'L', value_name = "LABEL")]
     label: Option<String>,
-    /// The device with this UUID
+    /// Find the device with this UUID
     #[arg(short = 'U', value_name = "UUID")]
     uuid: Option<String>,
-    /// Devices with this tag, such as TYPE=ext4
+    /// Find the devices with this tag, such as TYPE=ext4
     #[arg(short = 't', value_name = "TAG=VALUE")]
     token: Option<String>,
-    /// Accepted: nothing is ever cached, and every device is probed
+    /// Ignored: there is no cache, so every device is always probed
     #[arg(short = 'p', hide = true)]
     _probe: bool,
-    /// Accepted: nothing is ever cached
+    /// Ignored: there is no cache
     #[arg(short = 'c', hide = true)]
     _cache: Option<String>,
     /// Devices to show [default: all]

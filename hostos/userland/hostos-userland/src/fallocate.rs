@@ -12,7 +12,7 @@ use rustix::fs::{FallocateFlags, fallocate};
 #[derive(Debug, Parser)]
 #[command(name = "fallocate")]
 struct Call {
-    /// Bytes, with K, M, G or T (also KiB) for powers of 1024, or KB for those of 1000
+    /// Size in bytes; suffixes K, M, G, T (or KiB etc.) use 1024, KB etc. use 1000
     #[arg(short, long, value_parser = bytes)]
     length: u64,
     /// The file, which is created if necessary

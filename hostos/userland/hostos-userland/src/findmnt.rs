@@ -26,19 +26,19 @@ const COLUMNS: [&str; 12] = [
 #[derive(Debug, Parser)]
 #[command(name = "findmnt")]
 struct Call {
-    /// The filesystem that this path is in
+    /// Show the filesystem that contains this path
     #[arg(short = 'T', long, value_name = "PATH")]
     target: Option<PathBuf>,
-    /// The filesystem that is mounted exactly here
+    /// Show the filesystem that is mounted at exactly this path
     #[arg(short = 'M', long, value_name = "PATH", conflicts_with = "target")]
     mountpoint: Option<PathBuf>,
-    /// The mounts of this device, LABEL= or UUID=
+    /// Show the mounts of this source: a device, LABEL= or UUID=
     #[arg(short = 'S', long)]
     source: Option<String>,
-    /// Only these types; with `no` in front, all others
+    /// Show only these filesystem types; prefix with `no` to exclude them
     #[arg(short, long)]
     types: Option<String>,
-    /// Also what is mounted below
+    /// Also show the submounts of matching filesystems
     #[arg(short = 'R', long)]
     submounts: bool,
     /// Show only the first match
@@ -50,16 +50,16 @@ struct Call {
     /// Do not print the header
     #[arg(short, long)]
     noheadings: bool,
-    /// No [/directory] behind the source of a bind mount
+    /// Do not print [/directory] after the source of a bind mount
     #[arg(short = 'v', long)]
     nofsroot: bool,
     /// Separate columns by a single space
     #[arg(short, long)]
     raw: bool,
-    /// As JSON
+    /// Print JSON
     #[arg(short = 'J', long)]
     json: bool,
-    /// As a list with whole lines, which is always so
+    /// Print a flat list without truncating lines (always on)
     #[arg(short, long, short_alias = 'u', alias = "notruncate")]
     list: bool,
     /// A mount point or a source

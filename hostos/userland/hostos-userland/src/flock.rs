@@ -34,12 +34,12 @@ struct Call {
     /// Exit code if the lock cannot be acquired
     #[arg(short = 'E', long, value_name = "NUMBER", default_value_t = 1)]
     conflict_exit_code: u8,
-    /// The command does not get the descriptor
+    /// Do not pass the lock's file descriptor to the command
     #[arg(short = 'o', long)]
     close: bool,
-    /// A file, made if it is missing, a directory, or the number of an open descriptor
+    /// File (created if missing), directory or open file descriptor number to lock
     lock: String,
-    /// What to run
+    /// Command to run, and its arguments
     #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
     command: Vec<OsString>,
 }

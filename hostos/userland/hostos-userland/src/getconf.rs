@@ -11,7 +11,7 @@ use nix::unistd::{SysconfVar, sysconf};
 #[derive(Debug, Parser)]
 #[command(name = "getconf")]
 struct Call {
-    /// Such as LONG_BIT, PAGESIZE or _NPROCESSORS_ONLN
+    /// Variable to print, such as LONG_BIT, PAGESIZE or _NPROCESSORS_ONLN
     variable: String,
 }
 

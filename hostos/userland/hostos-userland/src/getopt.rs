@@ -12,7 +12,7 @@ const ENHANCED: u8 = 4;
 #[derive(Debug, Default, Parser)]
 #[command(name = "getopt", version, args_override_self = true, infer_long_args = true)]
 struct Call {
-    /// The short options; a colon marks a value, two an optional one
+    /// Short options to accept; append : for a required value, :: for an optional value
     #[arg(short, long, allow_hyphen_values = true)]
     options: Option<String>,
     /// The long options, separated by commas
@@ -21,7 +21,7 @@ struct Call {
     /// Long options may begin with one dash
     #[arg(short, long)]
     alternative: bool,
-    /// The name in error messages
+    /// Program name to use in error messages
     #[arg(short, long, allow_hyphen_values = true)]
     name: Option<String>,
     /// Print no errors
@@ -33,10 +33,10 @@ struct Call {
     /// Quote for this shell
     #[arg(short, long, value_parser = ["sh", "bash"])]
     shell: Option<String>,
-    /// Do not quote
+    /// Do not quote the output
     #[arg(short, long)]
     unquoted: bool,
-    /// Only exit with 4
+    /// Do nothing and exit with code 4, to identify an enhanced getopt
     #[arg(short = 'T', long)]
     test: bool,
     /// The script's arguments

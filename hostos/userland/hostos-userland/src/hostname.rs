@@ -15,19 +15,19 @@ struct Call {
     /// Print the name up to the first dot
     #[arg(short, long)]
     short: bool,
-    /// The full name: the first on its line of /etc/hosts
+    /// Print the fully qualified name: the first name in the machine's /etc/hosts entry
     #[arg(short, long, visible_alias = "long")]
     fqdn: bool,
     /// Print the domain name
     #[arg(short, long)]
     domain: bool,
-    /// The addresses of the name
+    /// Print the addresses that the machine's name resolves to
     #[arg(short, long)]
     ip_address: bool,
-    /// The addresses of all interfaces, except loopback and link-local ones
+    /// Print the addresses of all interfaces, except loopback and link-local addresses
     #[arg(short = 'I', long)]
     all_ip_addresses: bool,
-    /// Set the name that this file holds
+    /// Read the new name from this file
     #[arg(short = 'F', long, exclusive = true)]
     file: Option<PathBuf>,
     /// Set this name

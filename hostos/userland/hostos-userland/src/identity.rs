@@ -15,13 +15,13 @@ const USAGE: &str = "hostnamectl [OPTIONS] [status | hostname [NAME] | set-hostn
 #[derive(Debug, Parser)]
 #[command(name = "hostnamectl", override_usage = USAGE)]
 struct Call {
-    /// Only the name in /etc/hostname, which the kernel's follows
+    /// Show or set the name in /etc/hostname; setting it also sets the kernel's name
     #[arg(long = "static")]
     is_static: bool,
-    /// Only the kernel's name, which lasts until the next boot
+    /// Show or set only the kernel's host name, which lasts until the next boot
     #[arg(long)]
     transient: bool,
-    /// The name for people, which may be any text
+    /// Show or set the human-readable name, which may be any text
     #[arg(long)]
     pretty: bool,
     /// Ignored: there is no password prompt

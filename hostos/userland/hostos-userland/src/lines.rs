@@ -12,7 +12,7 @@ use posix_regex::Encoding;
 #[derive(Debug, Parser)]
 #[command(name = "rev")]
 struct Reverse {
-    /// What to read
+    /// Files to read
     #[arg(default_value = "-")]
     files: Vec<PathBuf>,
 }
@@ -21,16 +21,16 @@ struct Reverse {
 #[derive(Debug, Parser)]
 #[command(name = "column")]
 struct Column {
-    /// As a table, which is the only layout
+    /// Format the input as a table (the only supported layout)
     #[arg(short, long, required = true)]
     table: bool,
-    /// Each of these characters ends a field; by default, any run of blanks
+    /// Characters that separate input fields [default: any run of blanks]
     #[arg(short, long)]
     separator: Option<String>,
     /// Print this between fields
     #[arg(short, long, default_value = "  ")]
     output_separator: String,
-    /// What to read
+    /// Files to read
     #[arg(default_value = "-")]
     files: Vec<PathBuf>,
 }

@@ -10,7 +10,7 @@ use kernel_settings::{ModuleOptions, alias_matches};
 use nix::errno::Errno;
 use nix::kmod::{DeleteModuleFlags, ModuleInitFlags, delete_module, finit_module};
 
-/// Load a kernel module and what it needs
+/// Load a kernel module and its dependencies
 #[derive(Debug, Parser)]
 #[command(
     name = "modprobe",
@@ -20,16 +20,16 @@ struct Call {
     /// Treat all arguments as module names
     #[arg(short, long)]
     all: bool,
-    /// Take modules out of the kernel
+    /// Unload modules from the kernel
     #[arg(short, long)]
     remove: bool,
-    /// Say nothing of a module that is not there
+    /// Do not report missing modules
     #[arg(short, long)]
     quiet: bool,
-    /// Say what is done
+    /// Print each action
     #[arg(short, long)]
     verbose: bool,
-    /// Do nothing
+    /// Do not actually load or unload modules
     #[arg(short = 'n', long, visible_aliases = ["show", "dry-run"])]
     dry_run: bool,
     /// Fail if the module is in the kernel already
@@ -41,13 +41,13 @@ struct Call {
     /// Print the files that would be loaded
     #[arg(short = 'D', long)]
     show_depends: bool,
-    /// Leave out modules that modprobe.d blacklists, also by their own name
+    /// Apply the modprobe.d blacklist to module names as well as aliases
     #[arg(short = 'b', long)]
     use_blacklist: bool,
-    /// Where lib/modules is
+    /// Root directory that contains lib/modules
     #[arg(short = 'd', long, value_name = "DIRECTORY", default_value = "/")]
     dirname: PathBuf,
-    /// A kernel other than the running one
+    /// Use the modules of this kernel release instead of the running kernel's
     #[arg(short = 'S', long, value_name = "RELEASE")]
     set_version: Option<String>,
     /// The module and its parameters

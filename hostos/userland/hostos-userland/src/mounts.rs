@@ -43,10 +43,10 @@ struct Mount {
 #[derive(Debug, Parser)]
 #[command(name = "umount")]
 struct Unmount {
-    /// Detach now, clean up when nothing uses it any more
+    /// Detach the filesystem now, and clean up when it is no longer in use
     #[arg(short = 'l', long)]
     lazy: bool,
-    /// Even if the server does not answer
+    /// Unmount even if the file server does not respond
     #[arg(short = 'f', long)]
     force: bool,
     /// Pass the paths to the kernel as written, which is always done
@@ -57,7 +57,7 @@ struct Unmount {
     at: Vec<PathBuf>,
 }
 
-/// Say whether something is mounted at a path
+/// Check whether a path is a mount point
 #[derive(Debug, Parser)]
 #[command(name = "mountpoint")]
 struct Mountpoint {

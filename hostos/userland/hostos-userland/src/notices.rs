@@ -26,13 +26,13 @@ struct Notify {
     /// Status text of the service
     #[arg(long, value_name = "TEXT")]
     status: Option<String>,
-    /// Main PID of the service; without a value, the parent's
+    /// Main PID of the service; without a value, the PID of the parent process
     #[arg(long, value_name = "PID", num_args = 0..=1, require_equals = true)]
     pid: Option<Option<u32>>,
-    /// Say whether the machine was started by this supervisor
+    /// Exit with 0 if the machine was booted with this supervisor, otherwise with 1
     #[arg(long)]
     booted: bool,
-    /// Anything else, such as WATCHDOG=1
+    /// Additional variables to send, such as WATCHDOG=1
     variables: Vec<String>,
 }
 
@@ -80,7 +80,7 @@ struct Logger {
     /// Tag of the message
     #[arg(short = 't', long, value_name = "NAME")]
     tag: Option<String>,
-    /// FACILITY.LEVEL or LEVEL
+    /// Priority of the message, as FACILITY.LEVEL or LEVEL
     #[arg(short = 'p', long, value_name = "PRIORITY", default_value = "user.notice")]
     priority: String,
     /// Also print the message to standard error
@@ -128,13 +128,13 @@ pub(crate) fn logger(args: Vec<OsString>) -> ExitCode {
 #[derive(Debug, Parser)]
 #[command(name = "systemd-cat", args_override_self = true)]
 struct Cat {
-    /// The name in the journal; by default the command's
+    /// Identifier to show in the journal [default: the command's name]
     #[arg(short = 't', long, value_name = "NAME")]
     identifier: Option<String>,
-    /// A level such as `err` or `3`
+    /// Priority of the messages, such as `err` or `3`
     #[arg(short, long, default_value = "info")]
     priority: String,
-    /// The program and its arguments; without one, the standard input is copied
+    /// Program to run, and its arguments [default: log standard input]
     #[arg(trailing_var_arg = true)]
     command: Vec<OsString>,
 }

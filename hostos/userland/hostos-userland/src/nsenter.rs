@@ -13,10 +13,10 @@ use nix::sched::{CloneFlags, setns};
 #[derive(Debug, Parser)]
 #[command(name = "nsenter", disable_version_flag = true)]
 struct Call {
-    /// The other process
+    /// Process whose namespaces to enter
     #[arg(short = 't', long, value_name = "PID")]
     target: Option<u32>,
-    /// All namespaces of the process
+    /// Enter all namespaces of the target process
     #[arg(short = 'a', long)]
     all: bool,
     /// Mount namespace
@@ -37,16 +37,16 @@ struct Call {
     /// Cgroup namespace
     #[arg(short = 'C', long, value_name = "FILE", num_args = 0..=1, require_equals = true)]
     cgroup: Option<Option<PathBuf>>,
-    /// Root directory of the process
+    /// Use the root directory of the target process
     #[arg(short = 'r', long)]
     root: bool,
-    /// Working directory of the process
+    /// Use the working directory of the target process
     #[arg(short = 'w', long)]
     wd: bool,
-    /// Accepted: the program is started in any case
+    /// Ignored: the program is started the same way with or without this option
     #[arg(short = 'F', long, hide = true)]
     no_fork: bool,
-    /// The program and its arguments; else a shell
+    /// Program to run, and its arguments [default: a shell]
     #[arg(trailing_var_arg = true)]
     command: Vec<OsString>,
 }

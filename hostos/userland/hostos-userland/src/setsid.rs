@@ -11,13 +11,13 @@ use nix::unistd::{getpgrp, getpid, setsid};
 #[derive(Debug, Parser)]
 #[command(name = "setsid")]
 struct Call {
-    /// Make standard input its controlling terminal
+    /// Make standard input the program's controlling terminal
     #[arg(short, long)]
     ctty: bool,
     /// Always start a new process
     #[arg(short, long)]
     fork: bool,
-    /// Wait for that process, and exit with its code
+    /// Wait for the program to finish, and exit with its exit code
     #[arg(short, long)]
     wait: bool,
     /// The program and its arguments

@@ -16,13 +16,13 @@ use crate::{open_input, openssl};
 #[derive(Debug, Parser)]
 #[command(name = "shasum", version, args_override_self = true)]
 struct Shasum {
-    /// 1, 256, 384 or 512
+    /// SHA algorithm: 1, 256, 384 or 512
     #[arg(short, long, default_value = "1", value_parser = algorithm)]
     algorithm: Algorithm,
     /// Mark the files as binary
     #[arg(short, long, conflicts_with = "text")]
     binary: bool,
-    /// Mark them as text, which is the default
+    /// Mark the files as text (the default)
     #[arg(short, long)]
     text: bool,
     /// Print in BSD's format
@@ -37,7 +37,7 @@ struct Shasum {
     /// Print no results
     #[arg(short, long, requires = "check")]
     status: bool,
-    /// Name each malformed line
+    /// Warn about each malformed line
     #[arg(short, long, requires = "check")]
     warn: bool,
     /// Fail on malformed lines

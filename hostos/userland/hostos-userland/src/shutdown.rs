@@ -25,16 +25,16 @@ struct Call {
     /// Cancel a shutdown that is scheduled
     #[arg(short)]
     cancel: bool,
-    /// Write no message to terminals, as always
+    /// Ignored: no message is ever written to terminals
     #[arg(long)]
     no_wall: bool,
     /// Print help
     #[arg(long, action = clap::ArgAction::Help)]
     help: Option<bool>,
-    /// now, +MINUTES or HH:MM
+    /// When to shut down: now, +MINUTES or HH:MM
     #[arg(default_value = "+1")]
     time: String,
-    /// The reason, for the journal
+    /// Reason to record in the journal
     message: Vec<String>,
 }
 

@@ -13,13 +13,13 @@ use crate::accounts::{self, User};
 #[derive(Debug, Parser)]
 #[command(name = "su", disable_version_flag = true)]
 struct Call {
-    /// Begin as a login does: in the home directory, with a fresh environment
+    /// Start a login shell in the home directory, with a fresh environment
     #[arg(short = 'l', long)]
     login: bool,
     /// Command for the shell to run
     #[arg(short = 'c', long, value_name = "LINE")]
     command: Option<String>,
-    /// This shell instead of the user's own
+    /// Run this shell instead of the user's login shell
     #[arg(short = 's', long, value_name = "FILE")]
     shell: Option<String>,
     /// Keep the environment

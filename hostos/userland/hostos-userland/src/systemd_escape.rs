@@ -10,7 +10,7 @@ use clap::Parser;
 #[derive(Debug, Parser)]
 #[command(name = "systemd-escape")]
 struct Call {
-    /// The text is a path
+    /// Treat the text as a path
     #[arg(short, long)]
     path: bool,
     /// Undo the escaping
@@ -19,7 +19,7 @@ struct Call {
     /// Append this unit type, such as mount
     #[arg(long, group = "form")]
     suffix: Option<String>,
-    /// Make it an instance of this template
+    /// Use the escaped text as the instance name of this template unit
     #[arg(long, group = "form")]
     template: Option<String>,
     /// What to escape

@@ -29,7 +29,7 @@ struct Call {
     /// A setting of the service, such as MemoryMax=100M
     #[arg(short = 'p', long, value_name = "NAME=VALUE")]
     property: Vec<String>,
-    /// A variable for the command
+    /// Set an environment variable for the command
     #[arg(short = 'E', long, value_name = "NAME[=VALUE]")]
     setenv: Vec<String>,
     /// Run as this user
@@ -38,7 +38,7 @@ struct Call {
     /// Run as this group
     #[arg(long, value_name = "GROUP")]
     gid: Option<String>,
-    /// Slice that it belongs to
+    /// Slice to run the unit in
     #[arg(long, value_name = "SLICE")]
     slice: Option<String>,
     /// Working directory of the command
@@ -50,10 +50,10 @@ struct Call {
     /// Keep the unit active after the command exits
     #[arg(short = 'r', long)]
     remain_after_exit: bool,
-    /// Run it in the foreground, as this very process, in a cgroup of its own
+    /// Run the command in the foreground in its own cgroup, replacing this process
     #[arg(long, conflicts_with_all = ["wait", "pipe", "no_block", "remain_after_exit", "service_type", "timer"])]
     scope: bool,
-    /// Wait for its end, and exit with its status
+    /// Wait for the command to finish, and exit with its status
     #[arg(long, conflicts_with_all = ["no_block", "timer"])]
     wait: bool,
     /// Like --wait, and pass on standard input and output
@@ -62,7 +62,7 @@ struct Call {
     /// Type of the service, such as oneshot
     #[arg(long, value_name = "TYPE")]
     service_type: Option<String>,
-    /// Its nice level
+    /// Nice level of the command
     #[arg(long, allow_negative_numbers = true)]
     nice: Option<i32>,
     /// Use the system's supervisor (always on)
@@ -71,25 +71,25 @@ struct Call {
     /// Ignored: there is no password prompt
     #[arg(long = "no-ask-password", hide = true)]
     _no_ask_password: bool,
-    /// Do not wait until it runs
+    /// Do not wait for the unit to start
     #[arg(long)]
     no_block: bool,
-    /// Only errors are shown
+    /// Print only errors
     #[arg(short = 'q', long)]
     quiet: bool,
-    /// Remove the unit after its end, even if it has failed
+    /// Remove the unit when it finishes, even if it failed
     #[arg(short = 'G', long)]
     collect: bool,
-    /// Start it after this time
+    /// Start the command after this delay
     #[arg(long, value_name = "TIME", group = "timer")]
     on_active: Option<String>,
     /// Start the command this long after boot
     #[arg(long, value_name = "TIME", group = "timer")]
     on_boot: Option<String>,
-    /// Start it again so long after its last start
+    /// Start the command again this long after its last start
     #[arg(long, value_name = "TIME", group = "timer")]
     on_unit_active: Option<String>,
-    /// Start it at these times
+    /// Start the command on this calendar schedule
     #[arg(long, value_name = "CALENDAR", group = "timer")]
     on_calendar: Option<String>,
     /// A setting of the timer, such as Persistent=yes

@@ -15,20 +15,20 @@ const SYNCHRONIZED: &str = "/run/systemd/timesync/synchronized";
 
 const USAGE: &str = "timedatectl [OPTIONS] [status | show | set-timezone ZONE | list-timezones]";
 
-/// Show the time, or set its zone
+/// Show the time, or set the time zone
 #[derive(Debug, Parser)]
 #[command(name = "timedatectl", override_usage = USAGE, args_override_self = true)]
 struct Call {
-    /// With `show`: only these properties
+    /// With `show`, print only these properties
     #[arg(short, long, value_name = "NAME", value_delimiter = ',')]
     property: Vec<String>,
-    /// With `show`: only the values
+    /// With `show`, print only the values
     #[arg(long)]
     value: bool,
     /// Ignored: there is no pager or prompt
     #[arg(long = "no-pager", alias = "no-ask-password")]
     _no_pager: bool,
-    /// With `show`: empty properties too, of which there are none
+    /// Ignored: `show` has no empty properties to include
     #[arg(short = 'a', long = "all")]
     _all: bool,
     #[arg(hide = true)]

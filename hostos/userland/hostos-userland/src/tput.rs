@@ -47,9 +47,9 @@ struct Call {
     /// The type of the terminal
     #[arg(short = 'T', env = "TERM", default_value = "dumb")]
     terminal: String,
-    /// Such as bold, setaf, sgr0, cols or colors
+    /// Terminal capability, such as bold, setaf, sgr0, cols or colors
     capability: String,
-    /// Its parameters
+    /// Parameters of the capability
     parameters: Vec<u16>,
 }
 

@@ -37,7 +37,7 @@ struct Call {
     /// Cgroup namespace
     #[arg(short = 'C', long)]
     cgroup: bool,
-    /// Be root in a new user namespace
+    /// Map the current user to root in a new user namespace
     #[arg(short = 'r', long)]
     map_root_user: bool,
     /// Keep the current user in a new user namespace
@@ -52,7 +52,7 @@ struct Call {
     /// Mount a new /proc in a new mount namespace
     #[arg(long)]
     mount_proc: bool,
-    /// How mounts propagate there
+    /// Mount propagation in the new mount namespace
     #[arg(long, default_value = "private")]
     propagation: Propagation,
     /// Change to this directory

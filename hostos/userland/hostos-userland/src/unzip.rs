@@ -32,10 +32,10 @@ struct Call {
     /// Keep files that exist, without a warning
     #[arg(short, conflicts_with = "overwrite")]
     never_overwrite: bool,
-    /// Drop the directories of the names
+    /// Extract files without their directory paths
     #[arg(short)]
     junk_paths: bool,
-    /// Do not name what is extracted
+    /// Do not print the names of extracted files
     #[arg(short, action = ArgAction::Count)]
     quiet: u8,
     /// List the members
@@ -52,7 +52,7 @@ struct Call {
     exclude: Vec<String>,
     /// The archive
     archive: PathBuf,
-    /// Patterns of the members to take
+    /// Patterns that select archive members
     members: Vec<String>,
 }
 

@@ -11,7 +11,7 @@ use clap::Parser;
 #[derive(Debug, Parser)]
 #[command(name = "which", args_override_self = true)]
 struct Call {
-    /// All matches, not only the first
+    /// Print all matches, not only the first
     #[arg(short, long)]
     all: bool,
     /// Only set the exit code

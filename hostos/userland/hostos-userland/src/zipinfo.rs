@@ -14,13 +14,13 @@ use zip::{CompressionMethod, ZipArchive};
 #[derive(Debug, Parser)]
 #[command(name = "zipinfo")]
 struct Call {
-    /// Names only
+    /// Print only file names
     #[arg(short = '1')]
     names: bool,
-    /// As `ls -l`, which is the default
+    /// List in the format of `ls -l` (the default)
     #[arg(short)]
     short: bool,
-    /// Times as YYYYMMDD.HHMMSS
+    /// Print times as YYYYMMDD.HHMMSS
     #[arg(short = 'T')]
     sortable: bool,
     /// Leave out the members that match these patterns

@@ -15,7 +15,7 @@ use std::process::ExitCode;
 
 use clap::Parser;
 
-/// Take files from an scp client, or send it some
+/// Receive files from an scp client, or send files to it
 #[derive(Debug, Parser)]
 #[command(name = "scp", disable_version_flag = true)]
 struct Options {
@@ -40,7 +40,7 @@ struct Options {
     /// Accepted for compatibility
     #[arg(short = 'q')]
     _quiet: bool,
-    /// Where to put files, or which to send
+    /// Destination of received files, or the files to send
     #[arg(required = true, value_name = "PATH")]
     paths: Vec<PathBuf>,
 }

@@ -23,13 +23,13 @@ const STACK: usize = 256 << 20;
 #[derive(Debug, Parser)]
 #[command(name = "bc", version, args_override_self = true)]
 struct Call {
-    /// Define s, c, a, l and e, and set the scale to 20
+    /// Define the math functions s, c, a, l and e, and set the scale to 20
     #[arg(short = 'l', long)]
     mathlib: bool,
-    /// Print no welcome, as always
+    /// Ignored: no welcome banner is printed
     #[arg(short, long)]
     quiet: bool,
-    /// Programs to run before standard input
+    /// Program files to run before reading standard input
     files: Vec<PathBuf>,
 }
 

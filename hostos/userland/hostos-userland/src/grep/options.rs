@@ -27,7 +27,7 @@ pub(super) struct Grep {
     /// Patterns are Perl's regular expressions
     #[arg(short = 'P', long, group = "syntax")]
     pub(super) perl_regexp: bool,
-    /// Use these patterns, one a line
+    /// Patterns to search for, one per line
     #[arg(short = 'e', long, value_name = "PATTERNS", allow_hyphen_values = true)]
     regexp: Vec<OsString>,
     /// Read patterns from this file
@@ -51,7 +51,7 @@ pub(super) struct Grep {
     /// Lines end in NUL
     #[arg(short = 'z', long)]
     pub(super) null_data: bool,
-    /// Stop after so many lines of a file
+    /// Stop reading a file after NUMBER selected lines
     #[arg(short, long, value_name = "NUMBER", allow_negative_numbers = true)]
     pub(super) max_count: Option<i64>,
 
@@ -64,7 +64,7 @@ pub(super) struct Grep {
     /// Print the number of selected lines
     #[arg(short, long)]
     pub(super) count: bool,
-    /// Print the names of files with such lines
+    /// Print the names of files with selected lines
     #[arg(short = 'l', long, overrides_with = "files_without_match")]
     pub(super) files_with_matches: bool,
     /// Print the names of files without selected lines
@@ -85,7 +85,7 @@ pub(super) struct Grep {
     /// Print no file names
     #[arg(short = 'h', long)]
     pub(super) no_filename: bool,
-    /// The name of standard input
+    /// File name to show for standard input
     #[arg(long, default_value = "(standard input)")]
     pub(super) label: OsString,
     /// Print NUL after a file name
@@ -94,17 +94,17 @@ pub(super) struct Grep {
     /// Print a tab between the prefix and the line
     #[arg(short = 'T', long)]
     pub(super) initial_tab: bool,
-    /// Write each line at once
+    /// Flush the output after each line
     #[arg(long)]
     pub(super) line_buffered: bool,
     /// Highlight matches
     #[arg(long, alias = "colour", value_name = "WHEN", value_parser = ["always", "never", "auto", "yes", "no", "none", "tty"])]
     #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "auto")]
     color: Option<String>,
-    /// Print so many lines before a match
+    /// Print NUMBER lines before each match
     #[arg(short = 'B', long, value_name = "NUMBER")]
     pub(super) before_context: Option<usize>,
-    /// Print so many lines after a match
+    /// Print NUMBER lines after each match
     #[arg(short = 'A', long, value_name = "NUMBER")]
     pub(super) after_context: Option<usize>,
     /// Lines to print before and after a match; also -NUMBER
@@ -135,22 +135,22 @@ pub(super) struct Grep {
     /// How to treat devices and pipes
     #[arg(short = 'D', long, value_name = "ACTION", value_parser = ["read", "skip"])]
     pub(super) devices: Option<String>,
-    /// Search directories
+    /// Search directories recursively
     #[arg(short, long)]
     recursive: bool,
     /// Like -r, but follow all symbolic links
     #[arg(short = 'R', long)]
     pub(super) dereference_recursive: bool,
-    /// Search only the files that match
+    /// Search only the files whose names match GLOB
     #[arg(long, value_name = "GLOB")]
     include: Vec<String>,
-    /// Skip the files that match
+    /// Skip the files whose names match GLOB
     #[arg(long, value_name = "GLOB")]
     exclude: Vec<String>,
-    /// Read such globs from this file
+    /// Read --exclude globs from this file
     #[arg(long, value_name = "FILE")]
     exclude_from: Vec<PathBuf>,
-    /// Skip the directories that match
+    /// Skip the directories whose names match GLOB
     #[arg(long, value_name = "GLOB")]
     exclude_dir: Vec<String>,
     /// Print help

@@ -19,37 +19,37 @@ pub(crate) use xxd::run as xxd;
 #[derive(Debug, Parser)]
 #[command(name = "hexdump", args_override_self = true)]
 struct Call {
-    /// Hexadecimal bytes beside their characters
+    /// Show bytes in hexadecimal and as characters, side by side
     #[arg(short = 'C', long)]
     canonical: bool,
-    /// Octal bytes
+    /// Show each byte in octal
     #[arg(short = 'b', long)]
     one_byte_octal: bool,
-    /// Characters
+    /// Show each byte as a character
     #[arg(short = 'c', long)]
     one_byte_char: bool,
-    /// Decimal pairs of bytes
+    /// Show two-byte units in decimal
     #[arg(short = 'd', long)]
     two_bytes_decimal: bool,
-    /// Octal pairs
+    /// Show two-byte units in octal
     #[arg(short = 'o', long)]
     two_bytes_octal: bool,
-    /// Hexadecimal pairs
+    /// Show two-byte units in hexadecimal
     #[arg(short = 'x', long)]
     two_bytes_hex: bool,
     /// Use this format, such as '16/1 "%02x" "\n"'
     #[arg(short = 'e', long)]
     format: Vec<String>,
-    /// Read at most so many bytes
+    /// Maximum number of bytes to read
     #[arg(short = 'n', long, value_parser = size)]
     length: Option<u64>,
-    /// Skip so many bytes
+    /// Number of input bytes to skip
     #[arg(short, long, value_parser = size, default_value = "0")]
     skip: u64,
     /// Print repeated lines too
     #[arg(short = 'v', long)]
     no_squeezing: bool,
-    /// Files; none means standard input
+    /// Files to read [default: standard input]
     files: Vec<PathBuf>,
 }
 

@@ -12,28 +12,28 @@ use clap::Parser;
 #[derive(Debug, Parser)]
 #[command(name = "xxd", args_override_self = true)]
 struct Call {
-    /// Digits only
+    /// Print only the hexadecimal digits
     #[arg(short)]
     plain: bool,
-    /// Bytes as in a C array; for standard input only
+    /// Print bytes as the elements of a C array (standard input only)
     #[arg(short, conflicts_with = "input", overrides_with = "plain")]
     include: bool,
-    /// From digits to bytes
+    /// Convert hexadecimal digits back to bytes
     #[arg(short, requires = "plain")]
     revert: bool,
-    /// Use capitals
+    /// Use upper-case hexadecimal digits
     #[arg(short)]
     upper_case: bool,
-    /// Bytes in a line; with -p, 0 means all
+    /// Bytes per line; with -p, 0 prints everything on one line
     #[arg(short)]
     columns: Option<u32>,
     /// Bytes in a group
     #[arg(short, default_value_t = 2)]
     group: usize,
-    /// Read at most so many bytes
+    /// Maximum number of bytes to read
     #[arg(short, value_parser = super::size)]
     length: Option<u64>,
-    /// Skip so many bytes
+    /// Number of input bytes to skip
     #[arg(short, value_parser = super::size, default_value = "0")]
     skip: u64,
     /// Read this file

@@ -29,7 +29,7 @@ struct Call {
     /// Connection and idle timeout
     #[arg(short, value_name = "SECONDS", value_parser = clap::value_parser!(u32).range(1..))]
     wait: Option<u32>,
-    /// Quit so long after the end of the input; implies -N
+    /// Quit this many seconds after the input ends; implies -N
     #[arg(short, value_name = "SECONDS")]
     quit: Option<u32>,
     /// Shut down the sending side at the end of the input
@@ -53,7 +53,7 @@ struct Call {
     /// Use a unix socket
     #[arg(short = 'U', conflicts_with = "udp")]
     unix: bool,
-    /// Take the host as an address only
+    /// Accept only numeric addresses; do not resolve host names
     #[arg(short)]
     numeric: bool,
     /// Use IPv4 only
@@ -62,7 +62,7 @@ struct Call {
     /// Use IPv6 only
     #[arg(short = '6')]
     ipv6: bool,
-    /// HOST and PORT or FIRST-LAST, several of them; with -l, [ADDRESS] PORT; with -U, a path
+    /// HOST and one or more PORT or FIRST-LAST; with -l, [ADDRESS] PORT; with -U, PATH
     operands: Vec<String>,
 }
 

@@ -13,7 +13,7 @@ use nix::sys::socket::{AddressFamily, SockFlag, SockProtocol, SockType, socket};
 #[derive(Debug, Parser)]
 #[command(name = "ping", disable_version_flag = true)]
 struct Call {
-    /// Stop after so many requests
+    /// Stop after COUNT requests
     #[arg(short = 'c', value_name = "COUNT")]
     count: Option<u64>,
     /// Seconds between two requests
@@ -22,13 +22,13 @@ struct Call {
     /// Seconds to wait for an answer
     #[arg(short = 'W', value_name = "SECONDS", default_value_t = 10.0)]
     timeout: f64,
-    /// Stop after so many seconds
+    /// Stop after this many seconds
     #[arg(short = 'w', value_name = "SECONDS")]
     deadline: Option<f64>,
     /// Bytes of data in a request
     #[arg(short = 's', value_name = "BYTES", default_value_t = 56)]
     size: u16,
-    /// Only the summary
+    /// Print only the summary
     #[arg(short = 'q')]
     quiet: bool,
     /// Print numeric addresses (always on)

@@ -23,7 +23,7 @@ pub(crate) use who::run as who;
 #[derive(Debug, Parser)]
 #[command(name = "free", disable_help_flag = true)]
 struct Free {
-    /// The unit: b, k, m or g, or h for one that suits each number
+    /// Unit of the sizes: -b, -k, -m or -g, or -h for human-readable units
     #[arg(value_parser = ["-b", "-k", "-m", "-g", "-h"], allow_hyphen_values = true, default_value = "-k")]
     unit: String,
 }

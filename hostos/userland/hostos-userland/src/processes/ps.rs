@@ -19,7 +19,7 @@ struct Call {
     /// Show all processes with a terminal
     #[arg(short = 'a')]
     terminal: bool,
-    /// With more columns
+    /// Show more columns
     #[arg(short = 'f')]
     full: bool,
     /// Print wide lines (always on)
@@ -34,13 +34,13 @@ struct Call {
     /// Select by parent process id
     #[arg(long, value_name = "PIDS")]
     ppid: Vec<String>,
-    /// Processes of this name
+    /// Select by process name
     #[arg(short = 'C', value_name = "NAMES")]
     names: Vec<String>,
-    /// Processes of these users
+    /// Select by user
     #[arg(short = 'u', short_alias = 'U', long = "user", value_name = "USERS")]
     users: Vec<String>,
-    /// Order by this column; from the largest, with `-` in front
+    /// Sort by this column; prefix with `-` for descending order
     #[arg(long, value_name = "COLUMN", allow_hyphen_values = true)]
     sort: Option<String>,
     /// Do not print the header

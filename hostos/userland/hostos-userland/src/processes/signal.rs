@@ -20,16 +20,16 @@ struct Call {
     /// Require an exact match
     #[arg(short = 'x', long)]
     exact: bool,
-    /// Upper and lower case are the same
+    /// Ignore case
     #[arg(short = 'i', long)]
     ignore_case: bool,
     /// Select the processes that do not match
     #[arg(short = 'v', long)]
     inverse: bool,
-    /// Only the newest
+    /// Select only the newest matching process
     #[arg(short = 'n', long)]
     newest: bool,
-    /// Only the oldest
+    /// Select only the oldest matching process
     #[arg(short = 'o', long, conflicts_with = "newest")]
     oldest: bool,
     /// Select the processes of these users

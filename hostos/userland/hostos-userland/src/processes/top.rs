@@ -22,16 +22,16 @@ struct Call {
     /// Print one table after the other, for scripts
     #[arg(short = 'b')]
     batch: bool,
-    /// Stop after so many tables
+    /// Stop after COUNT updates
     #[arg(short = 'n', value_name = "COUNT")]
     count: Option<u64>,
-    /// Seconds between two tables
+    /// Seconds between updates
     #[arg(short = 'd', value_name = "SECONDS", default_value_t = 3.0)]
     delay: f64,
-    /// Only these processes
+    /// Show only these processes
     #[arg(short = 'p', value_name = "PIDS", value_delimiter = ',')]
     pids: Vec<i32>,
-    /// Only processes of this user
+    /// Show only the processes of this user
     #[arg(short = 'u', value_name = "USER")]
     user: Option<String>,
 }

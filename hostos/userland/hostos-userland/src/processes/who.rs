@@ -25,10 +25,10 @@ struct Call {
     /// Print headings
     #[arg(short = 'H', long)]
     heading: bool,
-    /// Only the login on this terminal
+    /// Show only the login on this terminal
     #[arg(short)]
     mine: bool,
-    /// Only names, and their number
+    /// Print only the user names and the number of users
     #[arg(short = 'q', long)]
     count: bool,
     /// `am i` is the same as -m

@@ -30,19 +30,19 @@ pub(super) struct Tar {
     /// Unpack an archive
     #[arg(short = 'x', long, visible_alias = "get")]
     pub(super) extract: bool,
-    /// List its members
+    /// List the members of an archive
     #[arg(short = 't', long)]
     pub(super) list: bool,
-    /// Compare its members with the files
+    /// Compare the members of an archive with the files on disk
     #[arg(short, long, visible_alias = "compare")]
     pub(super) diff: bool,
-    /// The archive; - means standard input or output, which is the default without $TAPE
+    /// Archive file; - is standard input or output [default: $TAPE if set, or -]
     #[arg(short, long)]
     file: Option<PathBuf>,
     /// Change to this directory for the names that follow
     #[arg(short = 'C', long)]
     directory: Vec<PathBuf>,
-    /// Name the members; twice, or with -t, in detail
+    /// List the members as they are processed; repeat, or use with -t, for details
     #[arg(short, long, action = ArgAction::Count)]
     pub(super) verbose: u8,
     /// Turn a warning on or off: none, no-file-changed, no-file-ignored, …
@@ -55,44 +55,44 @@ pub(super) struct Tar {
     #[arg(long, action = ArgAction::Version)]
     version: Option<bool>,
 
-    /// Compress with gzip; reading detects the compression
+    /// Compress with gzip; compression is detected automatically when reading
     #[arg(short = 'z', long, alias = "gunzip", alias = "ungzip")]
     gzip: bool,
     /// Compress with bzip2
     #[arg(short = 'j', long)]
     bzip2: bool,
-    /// It is compressed with xz, which can only be read
+    /// Decompress with xz; creating xz archives is not supported
     #[arg(short = 'J', long)]
     xz: bool,
     /// Compress with zstd
     #[arg(long)]
     zstd: bool,
-    /// Compress as the name suggests, which is always done
+    /// Choose the compression from the archive's file name (always on)
     #[arg(short, long)]
     auto_compress: bool,
     /// Filter through this command, which must accept -d
     #[arg(short = 'I', long, value_name = "COMMAND")]
     pub(super) use_compress_program: Option<String>,
 
-    /// Read names from this file
+    /// Read the names to pack or unpack from this file
     #[arg(short = 'T', long, value_name = "FILE")]
     files_from: Vec<PathBuf>,
-    /// Those names end in NUL
+    /// Read NUL-terminated names with --files-from
     #[arg(long)]
     null: bool,
-    /// Those names may begin with a dash
+    /// Allow names read with --files-from to begin with a dash
     #[arg(long)]
     verbatim_files_from: bool,
     /// Leave out what matches this pattern
     #[arg(long, value_name = "PATTERN")]
     exclude: Vec<String>,
-    /// Read such patterns from this file
+    /// Read --exclude patterns from this file
     #[arg(short = 'X', long, value_name = "FILE")]
     exclude_from: Vec<PathBuf>,
     /// Leave out the files of version control systems
     #[arg(long)]
     exclude_vcs: bool,
-    /// The names of members are patterns
+    /// Treat member names on the command line as patterns
     #[arg(long)]
     wildcards: bool,
     /// Let patterns match after any slash
@@ -104,19 +104,19 @@ pub(super) struct Tar {
     /// Descend into directories (the default)
     #[arg(long, num_args = 0, default_missing_value = "true")]
     recursion: Vec<bool>,
-    /// Remove so many leading components of each name
+    /// Remove NUMBER leading components from each file name
     #[arg(long, alias = "strip", value_name = "NUMBER", default_value_t = 0)]
     pub(super) strip_components: usize,
-    /// Rename by sed's s/PATTERN/REPLACEMENT/FLAGS
+    /// Rename files with a sed expression: s/PATTERN/REPLACEMENT/FLAGS
     #[arg(long, visible_alias = "xform", value_name = "EXPRESSION")]
     transform: Vec<OsString>,
-    /// Show names as they are after these changes
+    /// Show names after applying --transform and --strip-components
     #[arg(long, alias = "show-stored-names")]
     pub(super) show_transformed_names: bool,
-    /// Keep a leading / and allow ..
+    /// Keep a leading / and allow .. in file names
     #[arg(short = 'P', long)]
     pub(super) absolute_names: bool,
-    /// Ignore the names of owners
+    /// Use numeric user and group ids instead of names
     #[arg(long)]
     pub(super) numeric_owner: bool,
     #[command(flatten)]
@@ -125,7 +125,7 @@ pub(super) struct Tar {
     pub(super) packing: Packing,
     #[command(flatten)]
     pub(super) unpacking: Unpacking,
-    /// What to pack, or which members to read
+    /// Files to pack, or archive members to read
     paths: Vec<PathBuf>,
 
     #[arg(skip)]
@@ -175,10 +175,10 @@ pub(super) struct Packing {
     /// Change the stored modes, as chmod would
     #[arg(long, value_name = "CHANGES", value_parser = mode_changes)]
     pub(super) mode: Option<String>,
-    /// The order in a directory, which is always by name
+    /// Ignored: directory entries are always sorted by name
     #[arg(long, value_name = "ORDER", value_parser = ["name", "none"])]
     sort: Option<String>,
-    /// A file that cannot be read is only a warning
+    /// Warn instead of failing when a file cannot be read
     #[arg(long)]
     pub(super) ignore_failed_read: bool,
 }
@@ -188,13 +188,13 @@ pub(super) struct Unpacking {
     /// Unpack to standard output
     #[arg(short = 'O', long)]
     pub(super) to_stdout: bool,
-    /// Restore modes without the umask, as root does
+    /// Restore permissions without applying the umask (the default for root)
     #[arg(short, long, alias = "same-permissions", overrides_with = "no_same_permissions")]
     pub(super) preserve_permissions: bool,
     /// Apply the umask
     #[arg(long)]
     pub(super) no_same_permissions: bool,
-    /// Restore owners, which only root can
+    /// Restore file owners (requires root)
     #[arg(long, overrides_with = "no_same_owner")]
     same_owner: bool,
     /// Do not restore owners
@@ -209,13 +209,13 @@ pub(super) struct Unpacking {
     /// Write into files that exist, so that their other links and mounts change too
     #[arg(long, conflicts_with = "unlink_first")]
     pub(super) overwrite: bool,
-    /// A file that exists is an error
+    /// Do not replace existing files, and report them as errors
     #[arg(short, long)]
     pub(super) keep_old_files: bool,
-    /// A file that exists is kept
+    /// Skip existing files without an error
     #[arg(long)]
     pub(super) skip_old_files: bool,
-    /// A file is kept unless its member is newer
+    /// Replace an existing file only if the copy in the archive is newer
     #[arg(long)]
     pub(super) keep_newer_files: bool,
     /// Keep mode and owner of directories that exist

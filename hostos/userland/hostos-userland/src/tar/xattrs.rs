@@ -19,7 +19,7 @@ pub(super) struct Selection {
     /// Pack all extended attributes, and unpack those named user.*
     #[arg(long, overrides_with = "no_xattrs")]
     xattrs: bool,
-    /// Leave them out, which is the default
+    /// Do not pack or unpack extended attributes (the default)
     #[arg(long)]
     no_xattrs: bool,
     /// Pack and unpack the attributes that match this pattern

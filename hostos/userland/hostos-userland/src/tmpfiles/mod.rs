@@ -28,7 +28,7 @@ struct Call {
     /// Create files, directories and links, and set their permissions
     #[arg(long, group = "action")]
     create: bool,
-    /// Remove what is older than its line allows
+    /// Remove files that are older than the age in their tmpfiles.d line
     #[arg(long, group = "action")]
     clean: bool,
     /// Remove the paths of r and R lines, and empty those of D lines
@@ -37,13 +37,13 @@ struct Call {
     /// Also apply the lines marked with `!`
     #[arg(long)]
     boot: bool,
-    /// Apply only the lines for paths below this one
+    /// Apply only the lines for paths under PATH
     #[arg(long, value_name = "PATH")]
     prefix: Vec<PathBuf>,
-    /// Skip the lines for paths below this one
+    /// Skip the lines for paths under PATH
     #[arg(long, value_name = "PATH")]
     exclude_prefix: Vec<PathBuf>,
-    /// Work below this directory
+    /// Use this directory as the filesystem root
     #[arg(long, value_name = "DIR", default_value = "/")]
     root: PathBuf,
     /// Files to apply, by path or by name; `-` is standard input [default: all]
