@@ -43,9 +43,8 @@ pub(crate) struct Args {
     /// Run only format, tidy and unit tests of pure or changed crates; needs no root
     #[arg(long, conflicts_with_all = ["fast", "system", "long", "arch", "resume", "minutes", "filter"])]
     quick: bool,
-    /// Commit that `--quick` compares with to find changed crates
-    ///
-    /// Defaults to the upstream branch, then origin's default branch, then HEAD.
+    /// Commit that `--quick` compares with to find changed crates.
+    /// Defaults to the upstream branch, then origin's default branch, then HEAD
     #[arg(long, requires = "quick", value_name = "COMMIT")]
     since: Option<String>,
     /// Run only unit and contract tests, in an unoptimised build

@@ -47,9 +47,8 @@ struct Args {
     /// Engine to compare with, as a path or a name in PATH
     #[arg(long, alias = "elder", value_name = "PROGRAM", default_value = "dockerd")]
     reference: PathBuf,
-    /// Also measure Podman in the container and image workloads
-    ///
-    /// PROGRAM is usr/bin/podman in a directory of unpacked packages.
+    /// Also measure Podman in the container and image workloads.
+    /// PROGRAM is usr/bin/podman in a directory of unpacked packages
     #[arg(long, value_name = "PROGRAM", conflicts_with = "alone")]
     podman: Option<PathBuf>,
     /// Measure only engined

@@ -36,9 +36,8 @@ pub(crate) struct Cli {
     /// For kv.service: update the store's rules in this directory, and exit
     #[arg(long, hide = true)]
     pub(crate) upgrade_store_rules: Option<PathBuf>,
-    /// For rmachine: apply new addresses and restart the services
-    ///
-    /// List this machine's address first, then the managers' addresses.
+    /// For rmachine: apply new addresses and restart the services.
+    /// List this machine's address first, then the managers' addresses
     #[arg(long, hide = true, value_delimiter = ',')]
     pub(crate) relocate: Vec<std::net::Ipv4Addr>,
 }

@@ -89,9 +89,8 @@ pub struct Flags {
     /// Restart as a one-member cluster with all data, after permanent loss of quorum
     #[arg(long, env = "ETCD_FORCE_NEW_CLUSTER", default_value_t = false, num_args = 0..=1, require_equals = true, default_missing_value = "true", action = clap::ArgAction::Set)]
     pub(crate) force_new_cluster: bool,
-    /// Raise the revision by this much and compact all history
-    ///
-    /// Use with --force-new-cluster or --initial-snapshot to make watchers list their keys again.
+    /// Raise the revision by this much and compact all history.
+    /// Use with --force-new-cluster or --initial-snapshot to make watchers list their keys again
     #[arg(long, env = "ETCD_BUMP_REVISION", default_value_t = 0, value_name = "N", value_parser = clap::value_parser!(i64).range(0..=kv_api::restored::MAX_REVISION_BUMP))]
     pub(crate) bump_revision: i64,
     /// Milliseconds between heartbeats
@@ -246,9 +245,8 @@ pub struct Flags {
     /// The same as --log-level=debug
     #[arg(long, env = "ETCD_DEBUG", default_value_t = false, num_args = 0..=1, require_equals = true, default_missing_value = "true", action = clap::ArgAction::Set)]
     pub debug: bool,
-    /// Deprecation stage of the v2 API; every stage except `not-yet` disables the API
-    ///
-    /// With `write-only`, kvd refuses to start while v2 keys exist.
+    /// Deprecation stage of the v2 API; every stage except `not-yet` disables the API.
+    /// With `write-only`, kvd refuses to start while v2 keys exist
     #[arg(long, env = "ETCD_V2_DEPRECATION", default_value = "not-yet", value_parser = ["not-yet", "write-only", "write-only-skip-check", "write-only-drop-data", "gone"])]
     pub(crate) v2_deprecation: String,
     /// Where logs go: `stderr`, `stdout` or files, comma separated
@@ -257,9 +255,8 @@ pub struct Flags {
     /// Start a new file when a log file has reached its largest size
     #[arg(long, env = "ETCD_ENABLE_LOG_ROTATION", default_value_t = false, num_args = 0..=1, require_equals = true, default_missing_value = "true", action = clap::ArgAction::Set)]
     pub enable_log_rotation: bool,
-    /// Log rotation settings: maxsize (megabytes) and what to do with old files
-    ///
-    /// The settings for old files are maxbackups, maxage (days), compress and localtime.
+    /// Log rotation settings: maxsize (megabytes) and what to do with old files.
+    /// The settings for old files are maxbackups, maxage (days), compress and localtime
     #[arg(
         long,
         env = "ETCD_LOG_ROTATION_CONFIG_JSON",
@@ -267,9 +264,8 @@ pub struct Flags {
         default_value = r#"{"maxsize": 100, "maxbackups": 0}"#
     )]
     pub log_rotation_config_json: String,
-    /// Check that an election can be won before starting it
-    ///
-    /// This prevents a member that rejoins the cluster from deposing the leader.
+    /// Check that an election can be won before starting it.
+    /// This prevents a member that rejoins the cluster from deposing the leader
     #[arg(long, env = "ETCD_PRE_VOTE", default_value_t = true, num_args = 0..=1, require_equals = true, default_missing_value = "true", action = clap::ArgAction::Set)]
     pub(crate) pre_vote: bool,
     /// Enable or disable features in etcd 3.6 syntax: NAME=BOOL,...

@@ -30,7 +30,6 @@ pub(crate) struct Global {
     #[arg(long, short = 'D', env = "MACHINE_DEBUG", value_parser = go_bool)]
     pub(crate) debug: bool,
     /// Directory in which machines and keys are stored
-    ///
     /// [default: ~/.rmachine] [env: RMACHINE_STORAGE_PATH, MACHINE_STORAGE_PATH]
     #[arg(long, short = 's', value_name = "DIR")]
     pub(crate) storage_path: Option<PathBuf>,

@@ -22,7 +22,6 @@ pub(crate) struct Flags {
     #[arg(long, value_name = "VERSION")]
     kubernetes_version: Option<Version>,
     /// Use the Kubernetes binaries in this directory instead of downloading them
-    ///
     /// [env: RMACHINE_KUBERNETES_DIR]
     #[arg(long, value_name = "DIR")]
     kubernetes_dir: Option<PathBuf>,

@@ -45,16 +45,14 @@ pub(crate) struct Install {
     /// Whole disk to install on, such as /dev/sda
     #[arg(required_unless_present = "unattended")]
     pub(crate) device: Option<String>,
-    /// URL or directory of the release to install
-    ///
+    /// URL or directory of the release to install.
     /// Defaults to the release on the medium, disk or `rmachine pxe serve` server that this machine booted
-    /// from.
+    /// from
     #[arg(long)]
     pub(crate) release: Option<String>,
-    /// Set up a new machine from this Ignition, Butane or cloud-config file
-    ///
+    /// Set up a new machine from this Ignition, Butane or cloud-config file.
     /// Use - for standard input. Defaults to the config on a USB stick. Without any config, the
-    /// installation keeps this machine's configuration and identity.
+    /// installation keeps this machine's configuration and identity
     #[arg(long, value_name = "FILE")]
     pub(crate) ignition: Option<PathBuf>,
     /// Add a kernel argument

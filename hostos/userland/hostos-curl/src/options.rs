@@ -92,9 +92,8 @@ pub(crate) struct RequestOptions {
     /// Send DATA as JSON, and request a JSON response
     #[arg(long, value_name = "DATA", allow_hyphen_values = true)]
     json: Vec<String>,
-    /// Send a multipart form field: NAME=TEXT, NAME=@FILE or NAME=<FILE
-    ///
-    /// Append ;type= or ;filename= to set the field's content type or file name.
+    /// Send a multipart form field: NAME=TEXT, NAME=@FILE or NAME=<FILE.
+    /// Append ;type= or ;filename= to set the field's content type or file name
     #[arg(short = 'F', long, value_name = "NAME=CONTENT", value_parser = Field::parse, conflicts_with_all = NOT_WITH_FORMS)]
     form: Vec<Field>,
     /// Like --form, but take the value literally

@@ -15,9 +15,8 @@ use crate::error::{CurlError, TransferError};
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct ProxyOptions {
-    /// Proxy to use (http, https, socks5 or socks5h)
-    ///
-    /// Overrides `http_proxy`, `https_proxy` and `all_proxy`.
+    /// Proxy to use (http, https, socks5 or socks5h).
+    /// Overrides `http_proxy`, `https_proxy` and `all_proxy`
     #[arg(short = 'x', long, value_name = "URL")]
     pub(crate) proxy: Option<String>,
     /// The same as --proxy socks5://HOST:PORT

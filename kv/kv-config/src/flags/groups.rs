@@ -80,9 +80,8 @@ pub struct TuningFlags {
     /// Maximum number of learners in the cluster
     #[arg(long, env = "ETCD_MAX_LEARNERS", default_value = "1")]
     pub max_learners: usize,
-    /// Require a valid token for leases and compaction when authentication is on
-    ///
-    /// Set to false for the behaviour of etcd before 3.5.28.
+    /// Require a valid token for leases and compaction when authentication is on.
+    /// Set to false for the behaviour of etcd before 3.5.28
     #[arg(long, env = "ETCD_STRICT_AUTH", default_value_t = true, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true", action = clap::ArgAction::Set)]
     pub strict_auth: bool,
     /// Set SO_REUSEPORT on the ports for clients and members
@@ -162,9 +161,8 @@ pub struct StorageFlags {
     /// Entries that stay in the log for slow followers; at least 100
     #[arg(long, env = "ETCD_SNAPSHOT_CATCHUP_ENTRIES", value_name = "N")]
     pub snapshot_catchup_entries: Option<u64>,
-    /// Maximum number of write-ahead log files to retain; 0 keeps all
-    ///
-    /// Obsolete files are kept as long as the total number of files is within this limit. By default they are deleted.
+    /// Maximum number of write-ahead log files to retain; 0 keeps all.
+    /// Obsolete files are kept as long as the total number of files is within this limit. By default they are deleted
     #[arg(long, env = "ETCD_MAX_WALS", value_name = "N")]
     pub max_wals: Option<usize>,
     /// Log a warning when applying entries takes longer than this

@@ -59,9 +59,8 @@ pub(crate) struct DigitalOcean {
     /// File with user data for a distribution's cloud-init
     #[arg(long, env = "DIGITALOCEAN_USERDATA", value_name = "FILE")]
     digitalocean_userdata: Option<PathBuf>,
-    /// Give the cluster a firewall and a VPC
-    ///
-    /// This is the default with --hostos, or if the cluster already has them.
+    /// Give the cluster a firewall and a VPC.
+    /// This is the default with --hostos, or if the cluster already has them
     #[arg(long)]
     digitalocean_cluster_network: bool,
     /// Create the droplet without the cluster's firewall and VPC

@@ -64,9 +64,8 @@ pub struct Hetzner {
     /// Existing placement group, by name or id
     #[arg(id = "hetzner-placement-group", long, env = "HETZNER_PLACEMENT_GROUP", value_name = "NAME")]
     pub(crate) placement_group: Option<String>,
-    /// Give the cluster a firewall, a private network and managers on separate hosts
-    ///
-    /// This is the default with --hostos, or if the cluster already has them.
+    /// Give the cluster a firewall, a private network and managers on separate hosts.
+    /// This is the default with --hostos, or if the cluster already has them
     #[arg(id = "hetzner-cluster-network", long)]
     #[serde(skip)]
     pub(crate) wants_cluster_network: bool,

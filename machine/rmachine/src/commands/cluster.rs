@@ -123,11 +123,10 @@ struct Join {
     /// Names of machines
     #[arg(required = true, value_name = "MACHINE")]
     machines: Vec<MachineName>,
-    /// Address that other members use to reach the machine: public, private or IPv4
-    ///
+    /// Address that other members use to reach the machine: public, private or IPv4.
     /// Applies to machines that are not on the cluster's virtual switch. The default is
     /// public, except in a cluster's own network and for Kubernetes behind NAT, where
-    /// it is private.
+    /// it is private
     #[arg(long, value_name = "ADDRESS")]
     cluster_address: Option<routing::PeerAddress>,
     /// Role of the machines: manager or worker [default: previous role, or manager]

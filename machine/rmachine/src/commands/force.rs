@@ -8,7 +8,7 @@ pub(crate) struct Force {
     /// Do not prompt for confirmation, even if a cluster would lose quorum
     #[arg(long, short)]
     force: bool,
-    /// Do not prompt for confirmation
+    /// Same as --force
     #[arg(short)]
     yes: bool,
 }

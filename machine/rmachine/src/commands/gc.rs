@@ -17,10 +17,9 @@ use crate::driver_flags::DriverFlags;
 /// Flags of `gc`.
 #[derive(Debug, Args)]
 pub(crate) struct Gc {
-    /// Search this driver's account for leftover resources, by tag
-    ///
+    /// Search this driver's account for leftover resources, by tag.
     /// The driver's flags and environment variables select the account. Without
-    /// --driver, gc retries the removals that failed during `rm -f`.
+    /// --driver, gc retries the removals that failed during `rm -f`
     #[arg(long, short)]
     driver: Option<String>,
     /// Include resources from other storage paths, even machines that are in use

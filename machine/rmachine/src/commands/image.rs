@@ -55,9 +55,8 @@ enum Command {
     },
     /// Download a host image from a web server
     Pull {
-        /// Location of the image's manifest.json
-        ///
-        /// Defaults to the image for this rmachine version under `RMACHINE_RELEASE_URL`.
+        /// Location of the image's manifest.json.
+        /// Defaults to the image for this rmachine version under `RMACHINE_RELEASE_URL`
         #[arg(value_name = "URL")]
         url: Option<String>,
         /// CPU architecture: amd64 or arm64 [default: same as workstation, or image at URL]

@@ -34,10 +34,9 @@ pub(crate) struct Mount {
     /// Output format: table or json
     #[arg(long, default_value = "table")]
     format: String,
-    /// Local directory to share, followed by the name of the machine
-    ///
+    /// Local directory to share, followed by the name of the machine.
     /// PATH is the mount point in the machine, and defaults to the same path as DIR.
-    /// With only NAME, list the machine's shared directories.
+    /// With only NAME, list the machine's shared directories
     #[arg(value_name = "WORD", required = true, num_args = 1..=2)]
     words: Vec<String>,
 }

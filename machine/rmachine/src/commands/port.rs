@@ -37,10 +37,9 @@ enum Action {
 struct Change {
     /// Name of the machine
     name: String,
-    /// Port mappings, as [[ADDRESS:]PORT-HERE:]PORT-THERE[/udp]
-    ///
+    /// Port mappings, as [[ADDRESS:]PORT-HERE:]PORT-THERE[/udp].
     /// PORT-HERE is on this workstation and PORT-THERE is on the machine. PORT-HERE
-    /// defaults to PORT-THERE if that port is free.
+    /// defaults to PORT-THERE if that port is free
     #[arg(value_name = "PORT", required = true)]
     ports: Vec<String>,
 }

@@ -58,9 +58,8 @@ struct Cluster {
 struct Serve {
     #[command(flatten)]
     cluster: Cluster,
-    /// Serve the network at this local address instead of the cluster's virtual switch
-    ///
-    /// Uses sudo to open the ports.
+    /// Serve the network at this local address instead of the cluster's virtual switch.
+    /// Uses sudo to open the ports
     #[arg(long, value_name = "ADDRESS")]
     listen: Option<Ipv4Addr>,
     /// HTTP port to use with --listen
@@ -77,10 +76,9 @@ struct Serve {
     /// Directory with matchbox's groups, profiles, ignition, generic and assets
     #[arg(long, value_name = "DIR")]
     matchbox: Option<PathBuf>,
-    /// Host image to boot: a directory, or an id or version from `image ls`
-    ///
+    /// Host image to boot: a directory, or an id or version from `image ls`.
     /// Repeat this flag to boot machines of both architectures. Defaults to this
-    /// workstation's image for each architecture, or the `metal` image with --listen.
+    /// workstation's image for each architecture, or the `metal` image with --listen
     #[arg(long, value_name = "IMAGE")]
     image: Vec<String>,
     /// The architecture that must have a default image, if not the workstation's.

@@ -53,10 +53,9 @@ pub(crate) struct Reinstall {
     /// Erase the disk without prompting, even if it holds other data
     #[arg(long)]
     metal_erase: bool,
-    /// New address of the computer
-    ///
+    /// New address of the computer.
     /// Needed if --ignition sets a static address, or if broadcasts do not reach the
-    /// computer.
+    /// computer
     #[arg(long, value_name = "ADDRESS")]
     metal_address: Option<String>,
 }

@@ -106,7 +106,7 @@ pub(crate) fn complete(
     }
     if position.given.is_empty() && "--cluster".starts_with(position.current) && !position.current.is_empty()
     {
-        say!("--cluster\tCluster to talk to");
+        say!("--cluster\tCluster to connect to");
     }
     let error = command.arg(COMMAND).args(position.given).arg(position.current).exec();
     tracing::debug!(%error, program, "cannot complete its words");

@@ -19,10 +19,9 @@ use crate::commands::force::Force;
 pub(super) struct Restore {
     /// Name of the cluster
     pub(super) name: MachineName,
-    /// Backup to restore: a file, a backup name or an S3 URL
-    ///
+    /// Backup to restore: a file, a backup name or an S3 URL.
     /// Use a file from `cluster backup` or `kvctl snapshot save`, a name from `cluster
-    /// backups ls`, or s3://BUCKET/PREFIX for the newest backup under that prefix.
+    /// backups ls`, or s3://BUCKET/PREFIX for the newest backup under that prefix
     file: PathBuf,
     /// File with the private key of an encrypted backup
     #[arg(long, value_name = "FILE")]

@@ -86,16 +86,14 @@ pub(crate) struct Create {
     /// rmachine]
     #[arg(long, value_name = "URL", requires = "cluster")]
     discovery: Option<String>,
-    /// Address that other members use to reach the machine: public, private or IPv4
-    ///
+    /// Address that other members use to reach the machine: public, private or IPv4.
     /// Applies to machines that are not on the cluster's virtual switch. The default is
     /// public, except in a cluster's own network and for Kubernetes behind NAT, where
-    /// it is private.
+    /// it is private
     #[arg(long, value_name = "ADDRESS", requires = "cluster")]
     pub(crate) cluster_address: Option<PeerAddress>,
-    /// Run Kubernetes on the cluster, and point kubectl and docker at the cluster
-    ///
-    /// With this flag, machines get 2G of memory by default.
+    /// Run Kubernetes on the cluster, and point kubectl and docker at the cluster.
+    /// With this flag, machines get 2G of memory by default
     #[arg(long, help_heading = "Kubernetes")]
     pub(super) kubernetes: bool,
     #[command(flatten)]

@@ -10,16 +10,14 @@ use super::size;
 /// What a machine of this workstation gets; the driver's own flags say the same.
 #[derive(Debug, Args)]
 pub(crate) struct Resources {
-    /// Amount of memory, such as 512M or 2G
-    ///
+    /// Amount of memory, such as 512M or 2G.
     /// Defaults to a quarter of this workstation's memory, at least 1G and at most 4G.
-    /// For several machines or a cluster, the default is 1G.
+    /// For several machines or a cluster, the default is 1G
     #[arg(long, value_name = "SIZE", value_parser = size::mebibytes)]
     memory: Option<u32>,
-    /// Number of virtual CPUs
-    ///
+    /// Number of virtual CPUs.
     /// Defaults to this workstation's CPU count, up to 4. For several machines or a
-    /// cluster, the default is 1.
+    /// cluster, the default is 1
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u32).range(1..))]
     cpus: Option<u32>,
     /// Size of the state disk, such as 40G; allocated as it fills [default: 20G]

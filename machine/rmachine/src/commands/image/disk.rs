@@ -36,10 +36,9 @@ pub(super) struct Disk {
     /// Directory for a Butane config's local files [default: the config's directory]
     #[arg(long, value_name = "DIR", requires = "ignition")]
     files_dir: Option<PathBuf>,
-    /// Cloud platform to fetch the config from [default: detected]
-    ///
+    /// Cloud platform to fetch the config from [default: detected].
     /// Use aws, digitalocean, hetzner or openstack. With qemu or metal, no config is
-    /// fetched from a cloud.
+    /// fetched from a cloud
     #[arg(long, value_name = "NAME")]
     platform: Option<String>,
     /// Add a kernel argument

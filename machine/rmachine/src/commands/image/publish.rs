@@ -29,9 +29,8 @@ pub(super) struct Publish {
     /// Channel to change
     #[arg(long, default_value = "stable", value_name = "NAME")]
     channel: String,
-    /// Private key to sign with [default: the signing key from `image keys`]
-    ///
-    /// Repeat this flag to sign with several keys during a key rotation.
+    /// Private key to sign with [default: the signing key from `image keys`].
+    /// Repeat this flag to sign with several keys during a key rotation
     #[arg(long, value_name = "FILE", env = "RMACHINE_SIGNING_KEY", hide_env_values = true)]
     key: Vec<PathBuf>,
     #[command(flatten)]
