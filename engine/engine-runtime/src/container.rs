@@ -240,7 +240,7 @@ impl Container {
         status::memory_shortages(&self.inner.spec.cgroup)
     }
 
-    /// Returns the container's file system as it sees it, volumes included.
+    /// Returns the file system that the container's processes see, including its volumes.
     pub fn root(&self) -> Result<SafeRoot, RuntimeError> {
         let path = format!("/proc/{}/root", self.inner.pid);
         let root = SafeRoot::open(Path::new(&path)).at("open", &path)?;

@@ -26,7 +26,7 @@ const LOCAL: [u32; 7] =
 pub(crate) enum Watcher {
     /// The directory's own node.
     Node(u64),
-    /// The share with this number, whose source is in the directory.
+    /// The number of a share. The watched directory contains the shared file or directory.
     Share(u32),
 }
 

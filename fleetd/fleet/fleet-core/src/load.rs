@@ -42,7 +42,7 @@ impl ByLoad {
             .map(|(_, id)| id)
     }
 
-    /// Returns the machines with the smallest reserved share first. Ties go to the fewest units.
+    /// Returns the machines in ascending order of their reserved share, and then of their number of units.
     pub(crate) fn least_reserved_first(&self) -> impl Iterator<Item = &MachineId> {
         self.by_share.iter().map(|(_, _, id)| id)
     }

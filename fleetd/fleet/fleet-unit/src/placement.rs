@@ -32,7 +32,7 @@ pub enum Strategy {
     Spread,
     /// The fullest machine that still has room.
     Binpack,
-    /// Any machine, chosen by the unit's name so that a decision can be repeated.
+    /// Picks a machine by a hash of the unit's name, so the choice looks random but is reproducible.
     Random,
     /// The machine with the smallest share of its memory and CPU reserved.
     Resources,

@@ -73,7 +73,7 @@ impl<H: Host> Units<H> {
         self.socket(id).config.accept
     }
 
-    /// Handles traffic on a socket that the service reads itself.
+    /// Starts a socket's service when traffic arrives. The traffic stays in the socket for the service to read.
     pub fn socket_ready(&mut self, id: UnitId) {
         self.host.perform(Effect::UnwatchSockets(id));
         if self.shutdown.is_some() {

@@ -80,8 +80,8 @@ impl Session {
         Ok(id)
     }
 
-    /// Replies with a node that the machine's kernel already knows, even if the file no longer has that name on the
-    /// workstation.
+    /// Replies with the entry of a node that the machine's kernel already knows. This works even if the node's file has
+    /// since been renamed on the workstation.
     pub(super) fn known_entry(&mut self, id: u64, reply: &mut Reply) -> Outcome {
         let current = self.current(id, self.tree.resolve(id).ok().as_ref())?;
         let (stat, validity) = self.for_caller(id, false, current);

@@ -14,7 +14,8 @@ use crate::{cargo, fetch, setup};
 /// The timeout of each script, which suffices even on a busy computer.
 const SCRIPT_TIMEOUT: &str = "10m";
 
-/// The QEMU wrapper for both machines. It names QEMU's threads, and attaches the tools as a second disk.
+/// The script that starts QEMU for our machine and for the peer's. It turns on thread names, and attaches the
+/// benchmark's programs as a second disk.
 const QEMU: &str = r#"#!/bin/sh
 case "$*" in *vhost-user-fs-pci,*) ;; *) exec qemu-system-x86_64 "$@" ;; esac
 exec qemu-system-x86_64 "$@" -name debug-threads=on -device virtio-blk-pci,drive=tools \
