@@ -143,9 +143,16 @@ impl<'a> Applications<'a> {
         Ok(machine_store::write_atomic(&file, serde_json::json!(all).to_string().as_bytes(), 0o600)?)
     }
 
-    /// Writes this workstation's earlier revocations to the store again. Call this after a recovery, because the
-    /// surviving member may have missed them.
-    pub(crate) fn repeat_revocations(&self) -> Result<(), Failure> {
+    /// Writes this workstation's earlier revocations to the store again, and warns if that fails. Call this after a
+    /// recovery or restore that may have lost them.
+    pub(crate) fn repeat_revocations(&self) {
+        let written = self.write_remembered();
+        machine_control::failure::warn(
+            written.map_err(|it| it.within("revoked certificates may be valid again")),
+        );
+    }
+
+    fn write_remembered(&self) -> Result<(), Failure> {
         for issued in self.remembered()? {
             self.put(format!("{REVOKED}{}", issued.serial), &issued)?;
         }

@@ -89,10 +89,7 @@ pub fn recover(
     })?;
     // `from` may have been off when a user was removed, or a certificate revoked.
     machine_control::failure::warn(eventually(context, ANSWER, || users::repeat_removals(context, name)));
-    let repeated = Applications::new(context, name, from).repeat_revocations();
-    machine_control::failure::warn(
-        repeated.map_err(|it| it.within("revoked certificates may be valid again")),
-    );
+    Applications::new(context, name, from).repeat_revocations();
     users::note(context, name, &format!("recover from `{from}`"));
     users::advise_review(context, name);
     kubernetes::setup::await_restored(context, name);

@@ -18,6 +18,7 @@ use machine_types::{MachineName, State};
 use uuid::Uuid;
 
 use crate::admissions::Admissions;
+use crate::applications::Applications;
 use crate::backups::source::Fetched;
 use crate::daemons::run_as_root;
 use crate::keyring::Keyring;
@@ -200,6 +201,10 @@ fn replace(
         kubernetes::backup::adopt(context, name, saved)?;
     }
     let has_copy = machine_store::is_there(&dir.join(NEW_COPY))?;
+    if !has_copy {
+        // No member answered before the restore, so the store has only the revocations in the backup.
+        Applications::new(context, name, &machines[0].record.name).repeat_revocations();
+    }
     for machine in machines {
         let keep = if has_copy { "true" } else { KEEP_OLD };
         run_as_root(machine, &format!("{keep}; {CLEAN_UP}"))?;
@@ -217,7 +222,8 @@ fn replace(
         eprintln!("hint: the replaced data is kept in {}", dir.join(COPY).display());
     } else {
         eprintln!(
-            "warning: no member answered before: remove again what was removed since the backup, and rotate the tokens"
+            "warning: no member answered before the restore, so the join tokens and machines in the backup are valid \
+             again: rotate the tokens, and repeat any removal of a machine since the backup"
         );
         eprintln!("hint: the replaced data is kept in /var/lib/kv.before-restore on each machine");
     }

@@ -85,6 +85,19 @@ fn a_recovery_from_a_manager_that_was_off_brings_no_user_back() {
     cloud.eventually("rmachine cluster audit prod | grep 'recover from'");
 }
 
+#[test]
+#[ignore = "needs root and moto: `cargo xtask test` provides for it"]
+fn a_restore_of_a_stopped_store_keeps_a_certificate_revoked() {
+    let Some(cloud) = Cloud::start() else { return };
+    cloud.create_prod("a");
+    cloud.ok("rmachine cluster cert issue prod db --prefix /db/ > /dev/null");
+    cloud.ok("rmachine cluster backup prod backup.db");
+    cloud.ok("rmachine cluster cert revoke prod db");
+    cloud.ok("rmachine ssh a sudo systemctl stop fleet kv");
+    cloud.prints("rmachine cluster restore -f prod backup.db", "no member answered");
+    cloud.prints("rmachine cluster cert ls prod", "revoked");
+}
+
 fn create_cluster(cloud: &Cloud) {
     super::kubernetes::add_tools(cloud);
     let group = cloud.ec2("CreateSecurityGroup&GroupName=open&GroupDescription=ours", "groupId").remove(0);
