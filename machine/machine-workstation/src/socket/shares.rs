@@ -2,7 +2,7 @@
 //!
 //! Only a client's request body can add a share. Data from the engine can only keep or repair an existing share.
 //!
-//! A link that a container may have planted is never followed.
+//! A link that a container may have planted is followed only if its target is already shared.
 
 use std::collections::BTreeMap;
 use std::fs;
