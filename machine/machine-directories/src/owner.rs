@@ -24,7 +24,8 @@ const MAX_IN_MEMORY: usize = 1 << 20;
 pub(crate) struct Record {
     pub(crate) uid: u32,
     pub(crate) gid: u32,
-    /// The mode, recorded only if the real file cannot have it.
+    /// The mode that the machine set. It is recorded only if the file on the workstation must have a different mode
+    /// (see `real_mode`).
     pub(crate) mode: Option<u32>,
 }
 

@@ -28,7 +28,8 @@ impl Offer {
         Ok(Self { listener, secret: hex::encode(rand::random::<[u8; 16]>()) })
     }
 
-    /// Returns the URL for a client that reaches the workstation's loopback at `address`.
+    /// Returns the URL from which the client can download the file. `address` is the IP address that the client uses to
+    /// connect to the workstation's loopback interface.
     pub(crate) fn url(&self, address: Ipv4Addr) -> io::Result<String> {
         Ok(format!("http://{address}:{}/{}", self.listener.local_addr()?.port(), self.secret))
     }

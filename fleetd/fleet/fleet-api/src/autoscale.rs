@@ -19,7 +19,7 @@ pub struct AutoscalerList {
 pub struct Autoscaler {
     /// The name of the template or service.
     pub name: String,
-    /// Whether a template or a service is scaled.
+    /// The kind of workload that is scaled: a template or a service.
     pub kind: Kind,
     /// The settings as the user wrote them. They are also the body of `PUT autoscale/TEMPLATE`.
     pub policy: BTreeMap<String, String>,

@@ -101,22 +101,22 @@ impl GlobIndex {
             .collect()
     }
 
-    /// Returns a unit on the machine, other than `unit`, that matches the glob.
+    /// Returns a unit other than `unit` that matches `glob` and runs on the machine `slot`.
     pub(crate) fn matched_on(&self, glob: &str, slot: Slot, unit: &str) -> Option<&str> {
         other(self.globs.get(glob)?.matches.get(&slot)?, unit)
     }
 
-    /// Returns a unit on the machine, other than `unit`, that declares the glob.
+    /// Returns a unit other than `unit` that declares `glob` and runs on the machine `slot`.
     pub(crate) fn declared_on(&self, glob: &str, slot: Slot, unit: &str) -> Option<&str> {
         other(self.globs.get(glob)?.declarers.get(&slot)?, unit)
     }
 
-    /// Units on any machine that declare the glob.
+    /// Returns the units that declare `glob`, whichever machine they run on.
     pub(crate) fn declarers(&self, glob: &str) -> impl Iterator<Item = &str> {
         self.globs.get(glob).into_iter().flat_map(|it| it.declarers.values().flatten()).map(String::as_str)
     }
 
-    /// All units on the machine that the glob matches.
+    /// Returns all units that match `glob` and run on the machine `slot`.
     pub(crate) fn matches_on(&self, glob: &str, slot: Slot) -> Vec<String> {
         self.globs.get(glob).and_then(|entry| entry.matches.get(&slot)).cloned().unwrap_or_default()
     }

@@ -18,7 +18,8 @@ pub(crate) struct PublicKeys {
 }
 
 impl PublicKeys {
-    /// Applies a changed entry below `keys::STATE`.
+    /// Updates the announced or published keys from a store entry that has changed. `entry.key` is relative to the
+    /// prefix `keys::STATE`.
     pub(crate) fn absorb(&mut self, entry: &Entry) {
         let announcer = entry.key.strip_prefix("machine/").and_then(|rest| rest.strip_suffix("/key"));
         if let Some(machine) = announcer.filter(|machine| !machine.contains('/')) {

@@ -39,7 +39,8 @@ pub struct ClientCheck {
 }
 
 impl ClientCheck {
-    /// Wraps `by_ca`, which must be built from the same `trusted` and `revoked`.
+    /// Wraps the verifier `by_ca`. The caller must have built that verifier from the CA certificates in `trusted` and
+    /// the revocation lists in `revoked`.
     #[must_use]
     pub fn new(
         by_ca: Arc<dyn ClientCertVerifier>,

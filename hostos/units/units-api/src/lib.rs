@@ -70,21 +70,23 @@ pub enum JobMode {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "method", rename_all = "kebab-case")]
 pub enum Method {
-    /// Checks that the supervisor is running; answers `ok`.
+    /// Checks that the supervisor is running. The answer sets `ok`.
     Ping,
-    /// Queues start jobs; answers `jobs`. With `wait`, the answer is sent when the jobs have ended.
+    /// Queues jobs that start the units. The answer lists these jobs in its `jobs` field. If `wait` is set, the
+    /// supervisor answers only after the jobs have ended.
     Start(JobRequest),
-    /// Queues stop jobs; answers `jobs`. With `wait`, the answer is sent when the jobs have ended.
+    /// Queues jobs that stop the units. The answer lists these jobs in its `jobs` field. If `wait` is set, the
+    /// supervisor answers only after the jobs have ended.
     Stop(JobRequest),
     /// Stops and then starts units. Units that are not running are started.
     Restart(JobRequest),
     /// Restarts only the units that are running.
     TryRestart(JobRequest),
-    /// Run `ExecReload=`.
+    /// Runs `ExecReload=`.
     Reload(JobRequest),
     /// Reloads the units that support reloading, and restarts the others.
     ReloadOrRestart(JobRequest),
-    /// Send a signal to the processes of units; answers `ok`.
+    /// Sends a signal to the processes of units. The answer sets `ok`.
     Kill {
         /// The names of the units to signal.
         units: Vec<String>,
@@ -94,59 +96,59 @@ pub enum Method {
         #[serde(default = "all")]
         whom: String,
     },
-    /// Resets the failed state and the start counters of units; answers `ok`.
+    /// Resets the failed state and the start counters of units. The answer sets `ok`.
     ResetFailed {
         /// The names of the units to reset. An empty list means all units.
         #[serde(default)]
         units: Vec<String>,
     },
-    /// Writes a unit file under /run and loads it; answers `ok`. Running processes are not affected.
+    /// Writes a unit file under `/run` and loads it. Running processes are not affected. The answer sets `ok`.
     Submit {
         /// Unit name.
         unit: String,
         /// Text of the file.
         text: String,
     },
-    /// Removes a unit file that [`Method::Submit`] wrote, and answers `ok`. If the unit is running, it stays loaded
-    /// until it is stopped.
+    /// Removes a unit file that [`Method::Submit`] wrote. If the unit is running, it stays loaded until it is stopped.
+    /// The answer sets `ok`.
     Remove {
         /// Unit name.
         unit: String,
     },
-    /// Queries the states of units, loading them if necessary; answers `units`.
+    /// Queries the states of units, loading them if necessary. The result is in the answer's `units` field.
     Status {
         /// Unit names; globs match loaded units.
         units: Vec<String>,
     },
-    /// List the states of all loaded units; answers `units`.
+    /// Lists the states of all loaded units. The result is in the answer's `units` field.
     List,
-    /// Queries the properties of one unit under systemd's names; answers `properties`.
+    /// Queries the properties of one unit under systemd's names. The result is in the answer's `properties` field.
     Show {
         /// The unit name, or an empty string for the supervisor's own properties.
         unit: String,
     },
-    /// Get the path and text of a unit's file and drop-ins; answers `files`.
+    /// Gets the path and text of a unit's file and drop-ins. The result is in the answer's `files` field.
     Cat {
         /// Unit name.
         unit: String,
     },
-    /// Lists the available unit files and whether they are enabled; answers `unit_files`.
+    /// Lists the available unit files and whether they are enabled. The result is in the answer's `unit_files` field.
     ListFiles,
-    /// Lists the queued jobs; answers `jobs`.
+    /// Lists the queued jobs. The result is in the answer's `jobs` field.
     ListJobs,
-    /// Lists the timers; answers `timers`.
+    /// Lists the timers. The result is in the answer's `timers` field.
     ListTimers,
-    /// Make the links of `[Install]`; answers `changes`.
+    /// Makes the links of `[Install]`. The result is in the answer's `changes` field.
     Enable(InstallRequest),
-    /// Remove the links of `[Install]`; answers `changes`.
+    /// Removes the links of `[Install]`. The result is in the answer's `changes` field.
     Disable(InstallRequest),
-    /// Masks units by linking them to /dev/null; answers `changes`.
+    /// Masks units by linking them to `/dev/null`. The result is in the answer's `changes` field.
     Mask(InstallRequest),
-    /// Undo [`Method::Mask`]; answers `changes`.
+    /// Undoes [`Method::Mask`]. The result is in the answer's `changes` field.
     Unmask(InstallRequest),
-    /// Read all unit files again; answers `ok`.
+    /// Reads all unit files again. The answer sets `ok`.
     DaemonReload,
-    /// Set variables in the environment of units; answers `ok`.
+    /// Sets variables in the environment of units. The answer sets `ok`.
     SetEnvironment {
         /// Variables to set.
         set: BTreeMap<String, String>,
@@ -154,11 +156,11 @@ pub enum Method {
         #[serde(default)]
         unset: Vec<String>,
     },
-    /// Get the environment that is passed to units; answers `properties`.
+    /// Gets the environment that is passed to units. The result is in the answer's `properties` field.
     ShowEnvironment,
-    /// From now on send an event for each change; answers `ok`.
+    /// Subscribes the client to an event for each later change. The answer sets `ok`.
     Subscribe,
-    /// Stops all units and then performs `poweroff`, `reboot`, `halt`, `kexec` or `exit`; answers `ok`.
+    /// Stops all units and then performs `poweroff`, `reboot`, `halt`, `kexec` or `exit`. The answer sets `ok`.
     Shutdown {
         /// The action to take after all units have stopped.
         action: ShutdownAction,

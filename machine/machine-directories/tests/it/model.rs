@@ -89,7 +89,8 @@ fn apply(top: &Path, (path, op): &(PathBuf, Op)) -> Option<i32> {
     run().err().map(|error| error.raw_os_error().expect("from the system"))
 }
 
-/// Describes a tree. Reads the attributes first, since opening and listing refresh the cache.
+/// Describes the files under `top`. Reads all attributes before any contents, because opening a file or listing a
+/// directory refreshes the attributes that the machine has cached.
 fn state(top: &Path, more: fn(&fs::Metadata) -> String) -> Vec<String> {
     let attributes = |path: &PathBuf| {
         let describe = |it: fs::Metadata| {
@@ -181,8 +182,8 @@ fn a_share_behaves_like_a_local_directory() {
     }
 }
 
-/// Checks that the cache is correct in the end when both sides change files at once. The machine does not wait for
-/// replays in this test, so its calls may fail or act on other files than intended.
+/// Checks that the machine's cache is correct in the end when both sides change files at once. The machine does not
+/// wait for replays in this test, so its calls may fail or act on other files than intended.
 #[test]
 fn the_cache_is_right_after_both_sides_raced() {
     let Some(dir) = Mounted::virtiofs() else { return };

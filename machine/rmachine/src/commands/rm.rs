@@ -67,8 +67,8 @@ pub(crate) fn remove_all(context: &Context, names: &[MachineName]) -> Result<Vec
     Removal::check(context, &words, true, Answer::Yes)?.perform(context)
 }
 
-/// Removes a machine whose removal the user has already confirmed. Unlike `-y`, that confirmation does not allow the
-/// cluster to lose its majority.
+/// Removes a machine whose removal the user has already confirmed. If the removal would leave the cluster without a
+/// majority, this function asks again, or fails if there is no terminal. `rm -y` only warns in that case.
 pub(super) fn remove_confirmed(context: &Context, name: &MachineName) -> Result<ExitCode, Failure> {
     Removal::check(context, &[name.to_string()], false, Answer::Open)?
         .perform(context)

@@ -1,5 +1,5 @@
 //! Tests that two machines become a swarm through Docker's own commands, and keep serving through updates and faults.
-//! The machines of a cluster accept the same commands.
+//! Also tests that Docker's swarm commands work on a cluster that `rmachine` created.
 
 mod encryption;
 

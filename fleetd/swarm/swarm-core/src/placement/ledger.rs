@@ -20,14 +20,15 @@ pub enum Holder {
     Containers,
 }
 
-/// One account for each [`Holder`]. An account that was not given is empty.
+/// The memory and CPU that each [`Holder`] has reserved on each machine. A holder counts as having reserved nothing
+/// until its reservations are set by calling `with`.
 #[derive(Clone, Debug, Default)]
 pub struct Ledger<'a> {
     accounts: BTreeMap<Holder, &'a Reservations>,
 }
 
 impl<'a> Ledger<'a> {
-    /// Sets or replaces the account of a holder.
+    /// Records `account` as the reservations of `holder`, replacing any that were set before.
     #[must_use]
     pub fn with(mut self, holder: Holder, account: &'a Reservations) -> Self {
         self.accounts.insert(holder, account);

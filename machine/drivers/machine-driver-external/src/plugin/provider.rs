@@ -1,7 +1,8 @@
 //! Implements the provider calls for one server by calling a plugin. Each operation starts a new plugin process.
 //!
-//! If a plugin exited during `Create`, a successful `Remove` is trusted only if the plugin has found its server.
-//! Without the server's id, `Remove` succeeds and does nothing.
+//! A plugin that exits during `Create` may not have saved the server's id. Without that id, `Remove` reports success
+//! but does not delete the server. After such an exit, a successful `Remove` is therefore trusted only if a new plugin
+//! process was able to find the server first.
 
 use std::net::IpAddr;
 use std::path::Path;
