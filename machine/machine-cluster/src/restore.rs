@@ -197,14 +197,12 @@ fn replace(
     })?;
     printer.step("the backup is in the store");
     correct(context, record, machines, &before, &keyring)?;
+    // `before` lacks the revocations if no member answered, or if all machines were replaced.
+    Applications::new(context, name, &machines[0].record.name).repeat_revocations();
     if let Some(saved) = other_kubernetes {
         kubernetes::backup::adopt(context, name, saved)?;
     }
     let has_copy = machine_store::is_there(&dir.join(NEW_COPY))?;
-    if !has_copy {
-        // No member answered before the restore, so the store has only the revocations in the backup.
-        Applications::new(context, name, &machines[0].record.name).repeat_revocations();
-    }
     for machine in machines {
         let keep = if has_copy { "true" } else { KEEP_OLD };
         run_as_root(machine, &format!("{keep}; {CLEAN_UP}"))?;

@@ -87,7 +87,7 @@ fn a_recovery_from_a_manager_that_was_off_brings_no_user_back() {
 
 #[test]
 #[ignore = "needs root and moto: `cargo xtask test` provides for it"]
-fn a_restore_of_a_stopped_store_keeps_a_certificate_revoked() {
+fn a_restore_of_a_stopped_or_lost_store_keeps_a_certificate_revoked() {
     let Some(cloud) = Cloud::start() else { return };
     cloud.create_prod("a");
     cloud.ok("rmachine cluster cert issue prod db --prefix /db/ > /dev/null");
@@ -95,6 +95,12 @@ fn a_restore_of_a_stopped_store_keeps_a_certificate_revoked() {
     cloud.ok("rmachine cluster cert revoke prod db");
     cloud.ok("rmachine ssh a sudo systemctl stop fleet kv");
     cloud.prints("rmachine cluster restore -f prod backup.db", "no member answered");
+    cloud.prints("rmachine cluster cert ls prod", "revoked");
+
+    cloud.ok("rmachine rm -f a");
+    let flags = format!("--amazonec2-ami {} --engine-opt cgroup-parent={}", cloud.image(), cloud.cgroup());
+    cloud.ok(&format!("rmachine create -d amazonec2 {flags} --cluster prod b"));
+    cloud.ok("rmachine cluster restore -f prod backup.db");
     cloud.prints("rmachine cluster cert ls prod", "revoked");
 }
 
