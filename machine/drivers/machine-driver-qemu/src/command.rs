@@ -37,6 +37,8 @@ pub(crate) fn arguments(
 ) -> Vec<OsString> {
     let mut args = Arguments::default();
     args.add(["-nodefaults", "-no-user-config", "-daemonize", "-display", "none"]);
+    // The guest must not run before the driver has grown its disk and opened its ports.
+    args.add(["-S"]);
     args.pair("-pidfile", files::PID);
     args.pair("-name", format!("guest={},process=qemu-{}", machine.name, machine.name));
     args.pair("-uuid", machine.id.to_string());

@@ -8,9 +8,9 @@ use machine_core::driver::{DriverError, Event, MachineDir, Session};
 use scaled_timeout::scaled;
 use serde_json::json;
 
-use crate::files;
 use crate::process::Process;
 use crate::qmp::{Qmp, QmpError};
+use crate::{files, launch};
 
 /// How long a guest may take to shut down after the power button is pressed.
 const POWER_DOWN: Duration = Duration::from_secs(30);
@@ -88,6 +88,23 @@ pub(crate) fn connect(machine: &MachineDir, socket: &str) -> Result<Option<Qmp>,
     connect_within(machine, socket, qmp_timeout())
 }
 
+/// Connects to the control socket if the machine's guest has been started. Ends a QEMU that an interrupted command left
+/// before that point.
+pub(crate) fn connect_if_launched(machine: &MachineDir) -> Result<Option<Qmp>, DriverError> {
+    launch::kill_initialising(machine)?;
+    let Some(mut qmp) = connect(machine, files::CONTROL)? else { return Ok(None) };
+    match qmp.execute("query-status", json!({}), qmp_timeout()) {
+        Ok(status) if status["status"] == launch::PRELAUNCH => {
+            drop(qmp);
+            end(machine)?;
+            Ok(None)
+        }
+        Ok(_) => Ok(Some(qmp)),
+        Err(QmpError::Closed) => Ok(None),
+        Err(error) => Err(DriverError::failed("could not query QEMU").source(error)),
+    }
+}
+
 fn connect_within(machine: &MachineDir, socket: &str, limit: Duration) -> Result<Option<Qmp>, DriverError> {
     let silent = |error: QmpError| {
         DriverError::failed(format!("QEMU of machine `{}` does not answer", machine.name))
@@ -156,6 +173,7 @@ fn is_stopping(machine: &MachineDir) -> bool {
 
 /// Powers the machine off by asking QEMU to quit. If QEMU does not respond, verifies the process and sends it a signal.
 pub(crate) fn end(machine: &MachineDir) -> Result<(), DriverError> {
+    launch::kill_initialising(machine)?;
     let process = Process::find(&machine.dir, machine.id);
     // If QEMU's pid is known, wait only briefly for a response, because the process can be killed instead.
     let limit = if process.is_some() { UNRESPONSIVE_TIMEOUT } else { qmp_timeout() };

@@ -1,7 +1,7 @@
 //! The driver itself: starts, queries and stops QEMU.
 
 use std::ffi::OsString;
-use std::fs::{self, File};
+use std::fs;
 use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant, UNIX_EPOCH};
@@ -24,15 +24,16 @@ use uuid::Uuid;
 use crate::check::{check_room, check_shape, find_program};
 use crate::config::{ENGINE_PORT, QemuConfig, QemuOptions, SSH_PORT};
 use crate::control::{
-    IdentityError, check_identity, connect, end, foreign, power_down, qmp_timeout, wait_for_exit,
+    IdentityError, check_identity, connect, connect_if_launched, end, foreign, power_down, qmp_timeout,
+    wait_for_exit,
 };
 use crate::directories::Transport;
 use crate::process::Process;
 use crate::qmp::{Qmp, QmpError};
 use crate::ready::{self, Outcome};
 use crate::{
-    accel, boot, command, directories, disk, file_server, files, forward, kernel_arguments, pause, resources,
-    silence, version,
+    accel, boot, command, directories, disk, file_server, files, forward, kernel_arguments, launch, pause,
+    resources, silence, version,
 };
 
 /// The driver of a machine that is a QEMU process.
@@ -108,14 +109,18 @@ impl QemuDriver {
         }
     }
 
+    fn record_accelerator(&mut self, verdict: &accel::Verdict) {
+        verdict.as_str().clone_into(&mut self.config.accel_used);
+        self.config.accel_reason.clone_from(&verdict.reason);
+    }
+
+    /// Starts QEMU with its guest halted, and connects to it.
     fn launch(&mut self, session: &Session<'_>, verdict: accel::Verdict) -> Result<Qmp, DriverError> {
         let machine = session.place;
         let image = self.find_image(machine, &self.config.image)?;
         self.options.boot.firmware(self.options.arch)?;
         resources::begin(&mut self.config, &mut self.options);
-        let growth = disk::growth(machine, &self.config);
-        verdict.as_str().clone_into(&mut self.config.accel_used);
-        self.config.accel_reason.clone_from(&verdict.reason);
+        self.record_accelerator(&verdict);
         let speed = if verdict.kvm {
             "using KVM".to_owned()
         } else {
@@ -129,10 +134,8 @@ impl QemuDriver {
         }
         directories::prepare(&self.options.directories, session);
         let run = |transport| {
-            let mut arguments =
+            let arguments =
                 command::arguments(&self.config, &self.options, machine, &image, &verdict, transport);
-            // If the disk has to grow, start the machine paused, so that the guest sees only the new size.
-            arguments.extend(growth.map(|_| OsString::from("-S")));
             self.run_qemu(machine, &arguments, transport)
         };
         let transport = self.next_transport(&image);
@@ -149,18 +152,17 @@ impl QemuDriver {
             result => result?,
         }
         tracing::info!(machine = %machine.name, accel = self.config.accel_used, "QEMU started");
-        let mut qmp = connect(machine, files::CONTROL)?.ok_or_else(|| {
-            DriverError::failed(format!("QEMU of machine `{}` ended at once", machine.name))
-        })?;
-        if let Some(size) = growth {
-            let grown = disk::grow(&mut qmp, machine, size).and_then(|()| pause::go_on(&mut qmp, machine));
-            if let Err(error) = grown {
-                drop(qmp);
-                end(machine)?;
-                return Err(error);
-            }
+        connect(machine, files::CONTROL)?
+            .ok_or_else(|| DriverError::failed(format!("QEMU of machine `{}` ended at once", machine.name)))
+    }
+
+    /// Grows the disk and opens the ports, and then lets the guest run.
+    fn start_guest(&mut self, session: &Session<'_>, qmp: &mut Qmp) -> Result<(), DriverError> {
+        if let Some(size) = disk::growth(session.place, &self.config) {
+            disk::grow(qmp, session.place, size)?;
         }
-        Ok(qmp)
+        self.open_forwards(session, qmp)?;
+        pause::go_on(qmp, session.place)
     }
 
     /// Starts QEMU, and returns once it has set the machine up and detached itself.
@@ -171,11 +173,11 @@ impl QemuDriver {
         transport: Transport,
     ) -> Result<(), DriverError> {
         let program = find_program(&self.config.program, self.options.arch)?;
-        let log_path = machine.dir.join(files::QEMU_LOG);
-        let log = File::create(&log_path)
-            .map_err(|error| DriverError::failed("could not write QEMU's log").source(error))?;
+        let log_failed = |error| DriverError::failed("could not write QEMU's log").source(error);
+        let log = launch::create_locked_log(machine).map_err(log_failed)?;
         let mut qemu = Command::new(&program);
-        qemu.args(arguments).current_dir(&machine.dir).stdin(Stdio::null()).stdout(Stdio::null()).stderr(log);
+        qemu.args(arguments).current_dir(&machine.dir).stdin(Stdio::null()).stdout(Stdio::null());
+        qemu.stderr(log.try_clone().map_err(log_failed)?);
         let status = match transport {
             Transport::Virtiofs => {
                 file_server::start(&self.file_server, machine)?.accompany(&mut qemu, machine)
@@ -186,9 +188,14 @@ impl QemuDriver {
             DriverError::failed(format!("could not start {}", program.display())).source(error)
         })?;
         if status.success() {
-            return Ok(());
+            // Closing the log is not enough, because a wrapper script may have left a process that keeps it open.
+            return log.unlock().map_err(log_failed);
         }
-        let mut output = last_lines(&fs::read(&log_path).unwrap_or_default(), 8);
+        // Ctrl-C ends only QEMU's foreground process. With our descriptors closed, the lock shows whether its child lives.
+        drop(qemu);
+        drop(log);
+        launch::kill_initialising(machine)?;
+        let mut output = last_lines(&fs::read(machine.dir.join(files::QEMU_LOG)).unwrap_or_default(), 8);
         output.retain(|line| !line.contains("QEMU waiting for connection"));
         Err(did_not_start(&machine.name.to_string(), output))
     }
@@ -228,8 +235,9 @@ impl QemuDriver {
         Ok(())
     }
 
-    /// Completes the port forwards after an interrupted start, which may have opened some ports without recording them.
-    fn finish_forwards(&mut self, session: &Session<'_>, qmp: &mut Qmp) -> Result<(), DriverError> {
+    /// Fills in the config after a first start that was interrupted before the machine's record was saved.
+    fn recover_config(&mut self, session: &Session<'_>, qmp: &mut Qmp) -> Result<(), DriverError> {
+        self.record_accelerator(&accel::choose(self.config.accel, self.options.arch)?);
         for open in forward::existing(qmp)? {
             if self.config.forwards.iter().any(|wanted| wanted.guest_port == open.guest_port) {
                 forward::close(qmp, &open)?;
@@ -245,12 +253,12 @@ impl QemuDriver {
 
     fn power_on_with(&mut self, session: &Session<'_>, verdict: accel::Verdict) -> Result<(), DriverError> {
         let mut qmp = self.launch(session, verdict)?;
-        let opened = self.open_forwards(session, &mut qmp);
-        if opened.is_err() {
+        let started = self.start_guest(session, &mut qmp);
+        if started.is_err() {
             drop(qmp);
             end(session.place)?;
         }
-        opened
+        started
     }
 
     fn running(session: &Session<'_>) -> Result<Option<Qmp>, DriverError> {
@@ -303,9 +311,9 @@ impl Driver for QemuDriver {
     }
 
     fn start(&mut self, session: &Session<'_>) -> Result<(), DriverError> {
-        let Some(mut qmp) = Self::running(session)? else { return self.power_on(session) };
+        let Some(mut qmp) = connect_if_launched(session.place)? else { return self.power_on(session) };
         pause::go_on(&mut qmp, session.place)?;
-        if self.config.ssh_port == 0 { self.finish_forwards(session, &mut qmp) } else { Ok(()) }
+        if self.config.ssh_port == 0 { self.recover_config(session, &mut qmp) } else { Ok(()) }
     }
 
     fn wait_ready(&mut self, session: &Session<'_>) -> Result<(), DriverError> {
@@ -347,7 +355,7 @@ impl Driver for QemuDriver {
     }
 
     fn stop(&mut self, session: &Session<'_>) -> Result<(), DriverError> {
-        let Some(mut qmp) = Self::running(session)? else { return Ok(()) };
+        let Some(mut qmp) = connect_if_launched(session.place)? else { return Ok(()) };
         // The guest syncs its shares on the way down, and would wait for a dead server.
         if let Err(error) = file_server::ensure(&self.file_server, &mut qmp, session.place) {
             tracing::debug!(%error, "file server not restarted");
@@ -385,6 +393,9 @@ impl Driver for QemuDriver {
     }
 
     fn state(&self, machine: &MachineDir, limit: Duration) -> Result<State, DriverError> {
+        if launch::is_initialising(machine) {
+            return Ok(State::Starting);
+        }
         let deadline = Instant::now() + limit;
         let left = || deadline.saturating_duration_since(Instant::now());
         let mut qmp = match Qmp::connect(&machine.dir, files::QUERY, limit) {
@@ -589,7 +600,8 @@ fn state_disk(size: u64) -> Result<Vec<u8>, FormatError> {
 /// Derives the machine's state from QEMU's status and the guest's reports.
 fn combine(status: &str, machine: &MachineDir) -> State {
     match status {
-        "paused" | "suspended" | "prelaunch" => return State::Paused,
+        launch::PRELAUNCH => return State::Starting,
+        "paused" | "suspended" => return State::Paused,
         "guest-panicked" | "internal-error" | "io-error" => return State::Error,
         "shutdown" => return State::Stopped,
         _ => {}

@@ -40,7 +40,8 @@ pub(crate) fn start(command: &[OsString], machine: &MachineDir) -> Result<FileSe
             OpenOptions::new().create(true).append(true).mode(0o600).open(machine.dir.join(SERVER_LOG))?;
         let mut server = Command::new(program);
         server.args(arguments).current_dir(&machine.dir);
-        server.stdin(OwnedFd::from(listener)).stdout(Stdio::null()).stderr(log).spawn()
+        // The pipe breaks when this process exits, which tells the server to stop waiting for QEMU.
+        server.stdin(OwnedFd::from(listener)).stdout(Stdio::piped()).stderr(log).spawn()
     };
     spawn().map(|process| FileServer { process }).map_err(|error| {
         DriverError::failed(format!("could not start the file server of machine `{}`", machine.name))

@@ -24,6 +24,7 @@ mod flags;
 mod forward;
 mod kernel_arguments;
 mod kind;
+mod launch;
 mod pause;
 mod process;
 mod qmp;

@@ -3,7 +3,7 @@
 use machine_core::driver::{DriverError, MachineDir};
 use serde_json::json;
 
-use crate::control::{connect, qmp_timeout};
+use crate::control::{connect, connect_if_launched, qmp_timeout};
 use crate::files;
 use crate::qmp::{Qmp, QmpError};
 
@@ -12,17 +12,17 @@ const STANDING: [&str; 4] = ["paused", "prelaunch", "suspended", "io-error"];
 
 /// Halts a machine.
 pub(crate) fn pause(machine: &MachineDir) -> Result<(), DriverError> {
-    let mut qmp = connect(machine, files::CONTROL)?.ok_or_else(|| not_running(machine))?;
+    let mut qmp = connect_if_launched(machine)?.ok_or_else(|| not_running(machine))?;
     execute(&mut qmp, machine, "stop")
 }
 
 /// Resumes a machine.
 pub(crate) fn resume(machine: &MachineDir) -> Result<(), DriverError> {
-    let mut qmp = connect(machine, files::CONTROL)?.ok_or_else(|| not_running(machine))?;
+    let mut qmp = connect_if_launched(machine)?.ok_or_else(|| not_running(machine))?;
     go_on(&mut qmp, machine)
 }
 
-/// Resumes a machine if it was halted by a pause, an interrupted start, or a lack of disk space.
+/// Lets the guest run if it has not started yet, is paused, or was halted for lack of disk space.
 pub(crate) fn go_on(qmp: &mut Qmp, machine: &MachineDir) -> Result<(), DriverError> {
     let status =
         qmp.execute("query-status", json!({}), qmp_timeout()).map_err(|error| failed(machine, error))?;

@@ -22,6 +22,7 @@ use machine_directories::{Handled, Server};
 use machine_store::Store;
 use machine_types::MachineName;
 use machine_virtiofs::Reply;
+use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 
 use super::channel::Channel;
 use super::client::{REPLY_LIMIT, Request};
@@ -65,14 +66,27 @@ pub(super) fn run(context: &Context, name: &MachineName) -> Result<ExitCode, Fai
     Ok(ExitCode::SUCCESS)
 }
 
+/// Connects to QEMU as soon as it listens. Gives up if the command that started this server has exited, because the
+/// server would otherwise connect to the QEMU of a later start, and displace that start's server.
 fn connect_to_qemu() -> io::Result<UnixStream> {
     let start = Instant::now();
     loop {
+        if has_starter_exited() {
+            return Err(io::Error::other("the command that started it was interrupted"));
+        }
         match UnixStream::connect(DEVICE_SOCKET) {
             Err(_) if start.elapsed() < CONNECT_LIMIT => thread::sleep(CONNECT_INTERVAL),
             result => return result,
         }
     }
+}
+
+/// Returns whether standard output, which is a pipe to the command that started this server, has lost its reader.
+fn has_starter_exited() -> bool {
+    let stdout = io::stdout();
+    let mut pipe = [PollFd::new(stdout.as_fd(), PollFlags::POLLOUT)];
+    poll(&mut pipe, PollTimeout::ZERO).is_ok()
+        && pipe[0].revents().is_some_and(|events| events.intersects(PollFlags::POLLERR | PollFlags::POLLHUP))
 }
 
 struct Shares {
