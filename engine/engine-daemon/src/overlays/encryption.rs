@@ -11,8 +11,8 @@ use engine_types::error::chain;
 
 use super::{Kernel, Overlays, lock};
 
-/// The name of the underlay's file. The overlays' files share its directory, and are named after network IDs. IDs are
-/// longer than this name, so the names cannot collide.
+/// The name of the underlay's file. It cannot collide with the overlays' files in the same directory, because those
+/// files are named after network IDs, which are longer.
 const UNDERLAY_FILE: &str = "underlay";
 
 impl Overlays {

@@ -1,5 +1,5 @@
-//! The boot server's features for physical networks: addresses that the cluster does not assign, and signed boot
-//! loaders.
+//! The boot server's features for physical networks: leasing addresses from a subnet or leaving that to another DHCP
+//! server, and serving signed boot loaders for Secure Boot.
 
 use std::net::Ipv4Addr;
 use std::sync::Arc;

@@ -1,4 +1,5 @@
-//! The benchmark's interface to both machines, and the home directory in which its commands run.
+//! The interface through which the benchmark controls our machine and the Debian guest. Each machine has a home
+//! directory, in which the benchmark runs that machine's commands.
 
 use std::fs;
 use std::os::unix::fs::symlink;

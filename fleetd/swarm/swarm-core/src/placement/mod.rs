@@ -77,9 +77,9 @@ impl<'s, 'a> Search<'s, 'a> {
     }
 
     /// Reserves room for one copy on the best machine. The spread preferences divide the machines into branches. The
-    /// search picks the branch with the fewest copies. Within that branch, it picks the machine with the fewest copies.
-    /// Ties go to the machine with the fewest containers. Within the branch, machines that the request avoids come
-    /// last.
+    /// search picks the branch with the fewest copies. Within that branch, it prefers the machines that the request
+    /// does not avoid. Of those machines, it picks the one with the fewest copies. A tie goes to the machine with the
+    /// fewest containers.
     ///
     /// # Errors
     /// Fails if no machine is eligible. The error lists each machine's obstacle.

@@ -103,7 +103,8 @@ impl Watcher {
 mod tests {
     use super::*;
 
-    /// Returns the indices of the checks that trim. Each sample has the MiB written and the MiB used.
+    /// Feeds the samples to a watcher, and returns the indices of the samples after which it requests a trim. Each
+    /// sample is a pair of the MiB written and the MiB in use.
     fn trims(samples: &[(u64, u64)]) -> Vec<usize> {
         let mut watcher = Watcher { base: Sample { written: 0, used: 500 << 20 }, pending: false };
         let mut observe = |(written, used): (u64, u64)| {
