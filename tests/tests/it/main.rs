@@ -40,6 +40,7 @@ mod published_ports;
 mod pxe;
 mod pxe_installer;
 mod pxe_lan;
+mod qemu_crash;
 mod real_images;
 mod released;
 mod resume;

@@ -32,8 +32,8 @@ use crate::process::Process;
 use crate::qmp::{Qmp, QmpError};
 use crate::ready::{self, Outcome};
 use crate::{
-    accel, boot, command, directories, disk, file_server, files, forward, kernel_arguments, launch, pause,
-    resources, silence, version,
+    accel, boot, command, crash, directories, disk, file_server, files, forward, kernel_arguments, launch,
+    pause, resources, silence, version,
 };
 
 /// The driver of a machine that is a QEMU process.
@@ -261,6 +261,40 @@ impl QemuDriver {
         started
     }
 
+    /// Ends QEMU, and starts it again with the same accelerator.
+    fn power_cycle(&mut self, session: &Session<'_>) -> Result<(), DriverError> {
+        end(session.place)?;
+        let same =
+            accel::Verdict { kvm: self.config.accel_used == "kvm", reason: self.config.accel_reason.clone() };
+        self.power_on_with(session, same)
+    }
+
+    /// Waits for the outcome of the current boot. If QEMU crashes for a known reason, starts the machine again.
+    fn wait_for_boot(
+        &mut self,
+        session: &Session<'_>,
+        silence_limit: Option<Duration>,
+    ) -> Result<(Qmp, Outcome), DriverError> {
+        let ended = || DriverError::failed(format!("machine `{}` is not running", session.place.name));
+        let mut crashes = 0;
+        loop {
+            let mut qmp = Self::running(session)?.ok_or_else(ended)?;
+            let outcome = ready::wait(session, &mut qmp, silence_limit)?;
+            if !matches!(outcome, Outcome::QemuCrashed) {
+                return Ok((qmp, outcome));
+            }
+            crashes += 1;
+            if !crash::may_retry(&self.config, crashes) {
+                return Ok((qmp, outcome));
+            }
+            session.cancel.check()?;
+            session
+                .observer
+                .notice(Event::Warning("QEMU crashed during the boot; starting again".to_owned()));
+            self.power_cycle(session)?;
+        }
+    }
+
     fn running(session: &Session<'_>) -> Result<Option<Qmp>, DriverError> {
         connect(session.place, files::CONTROL)
     }
@@ -318,34 +352,26 @@ impl Driver for QemuDriver {
 
     fn wait_ready(&mut self, session: &Session<'_>) -> Result<(), DriverError> {
         let silence_limit = silence::kvm_limit(&self.config, session.ready_limit);
-        let ended = || DriverError::failed(format!("machine `{}` is not running", session.place.name));
-        let mut qmp = Self::running(session)?.ok_or_else(ended)?;
-        let mut outcome = ready::wait(session, &mut qmp, silence_limit)?;
+        let (mut qmp, mut outcome) = self.wait_for_boot(session, silence_limit)?;
         if let (Outcome::Silent, Some(limit)) = (&outcome, silence_limit) {
             drop(qmp);
             let reason = format!("under KVM it printed nothing within {} s", limit.as_secs());
             session.observer.notice(Event::Warning(format!("{reason}; starting again with TCG")));
             end(session.place)?;
             self.power_on_with(session, accel::Verdict { kvm: false, reason })?;
-            qmp = Self::running(session)?.ok_or_else(ended)?;
-            outcome = ready::wait(session, &mut qmp, None)?;
+            (qmp, outcome) = self.wait_for_boot(session, None)?;
         }
         if let Outcome::Restart(wanted) = outcome {
             drop(qmp);
             kernel_arguments::accept(&mut self.config, session, wanted)?;
-            end(session.place)?;
-            let same = accel::Verdict {
-                kvm: self.config.accel_used == "kvm",
-                reason: self.config.accel_reason.clone(),
-            };
-            self.power_on_with(session, same)?;
-            qmp = Self::running(session)?.ok_or_else(ended)?;
-            outcome = ready::wait(session, &mut qmp, None)?;
+            self.power_cycle(session)?;
+            (qmp, outcome) = self.wait_for_boot(session, None)?;
         }
         match outcome {
             Outcome::Ready => {}
             Outcome::Restart(_) => return Err(kernel_arguments::asked_twice(session)),
             Outcome::Silent => return Err(silence::error(&self.config, self.options.arch, session)),
+            Outcome::QemuCrashed => return Err(crash::error(&self.config, session.place)),
         }
         // From now on, a reboot resets the guest instead of ending QEMU.
         qmp.execute("set-action", json!({ "reboot": "reset" }), qmp_timeout()).map_err(|error| {

@@ -14,6 +14,7 @@ mod check;
 mod command;
 mod config;
 mod control;
+mod crash;
 mod default_size;
 mod directories;
 mod disk;

@@ -37,6 +37,8 @@ pub(crate) enum Outcome {
     Silent,
     /// The machine shut down in order to be started with other kernel arguments.
     Restart(KernelArguments),
+    /// QEMU exited without announcing a shutdown, before the machine had reported anything.
+    QemuCrashed,
 }
 
 /// Waits until the machine is ready. The `ready_limit` timeout restarts at each new boot stage. If `silence_limit` is
@@ -56,6 +58,7 @@ pub(crate) fn wait(
     let mut watch = BootWatch::default();
     let mut console = Console::default();
     let mut ended = false;
+    let mut has_shut_down = false;
     loop {
         // The reports come first: a machine that reported and then ended has said why.
         for event in watch.feed(&report.more()) {
@@ -78,6 +81,7 @@ pub(crate) fn wait(
                     should_not_exist: should_not_exist.clone(),
                 }));
             }
+            Phase::Silent if ended && !has_shut_down => return Ok(Outcome::QemuCrashed),
             Phase::Silent | Phase::Booting(_) | Phase::Stopping(_) | Phase::Restarting { .. } => {}
         }
         console.feed(&serial.more());
@@ -93,11 +97,12 @@ pub(crate) fn wait(
         if elapsed >= session.ready_limit {
             return Err(never_ready(session, watch.phase()));
         }
-        ended = match growth.wait(qmp, TICK)? {
-            QemuEvent::Nothing => false,
-            QemuEvent::End => true,
+        match growth.wait(qmp, TICK)? {
+            QemuEvent::Nothing => {}
+            QemuEvent::Shutdown => has_shut_down = true,
+            QemuEvent::End => ended = true,
             QemuEvent::NoSpace => return Err(no_space(session)),
-        };
+        }
     }
 }
 
@@ -149,6 +154,8 @@ impl Console {
 /// What QEMU reported while we waited.
 enum QemuEvent {
     Nothing,
+    /// QEMU is about to exit, at the request of the guest or the user.
+    Shutdown,
     /// QEMU exited.
     End,
     /// QEMU halted the machine because its disk could not grow.
@@ -180,6 +187,7 @@ impl Growth {
             Ok(Some(event)) if event["event"] == "BLOCK_IO_ERROR" && event["data"]["nospace"] == true => {
                 Ok(QemuEvent::NoSpace)
             }
+            Ok(Some(event)) if event["event"] == "SHUTDOWN" => Ok(QemuEvent::Shutdown),
             Ok(_) => Ok(QemuEvent::Nothing),
             Err(QmpError::Closed) => Ok(QemuEvent::End),
             Err(error) => Err(DriverError::failed("could not listen to QEMU").source(error)),
