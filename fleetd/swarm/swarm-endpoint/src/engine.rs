@@ -124,7 +124,7 @@ impl Engine {
         *self.health.borrow() == Health::Up
     }
 
-    /// The field `Node` of an inspected container.
+    /// Describes this engine's machine, for the `Node` field that `docker inspect` shows for a container.
     pub(crate) fn describe(&self) -> Value {
         let host = self.host();
         let info = lock(&self.info);

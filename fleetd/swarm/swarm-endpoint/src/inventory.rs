@@ -41,7 +41,7 @@ impl Container {
 
 pub(crate) type Containers = Arc<Vec<Container>>;
 
-/// The facts about a container that lists do not include.
+/// The facts about a container that are missing from the engine's container list.
 #[derive(Clone, Default)]
 pub(crate) struct Details {
     pub(crate) usage: Usage,

@@ -37,7 +37,8 @@ pub enum Purpose {
     Other,
 }
 
-/// Reads the first line, and returns the connection as if nothing had been read.
+/// Determines a connection's purpose from its first line. The returned stream still starts with that line, as if
+/// nothing had been read.
 ///
 /// # Errors
 /// Fails if the connection broke or stayed silent.

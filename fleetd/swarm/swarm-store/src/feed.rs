@@ -20,7 +20,7 @@ pub struct Feed {
     reading: JoinSet<(Batch, Watcher)>,
 }
 
-/// One or more whole revisions.
+/// The entries that a feed delivers at once. They cover one or more whole revisions.
 pub struct Batch {
     /// Whether the entries are the complete contents of the prefix, and so replace all earlier batches.
     pub is_snapshot: bool,

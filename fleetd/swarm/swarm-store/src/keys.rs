@@ -9,7 +9,7 @@
 //! | `state/{task,progress,health,grant}/..` | tasks, updates, node states, granted addresses | leader | |
 //! | `state/home/SERVICE.SLOT` | the node that has a replica's volumes | leader | |
 //! | `state/removed/M`, `state/vni` | removed nodes, the last VXLAN id | API | |
-//! | [`SERIAL`], [`PASS`] | empty or a random number: their revisions count | API, leader | |
+//! | [`SERIAL`], [`PASS`] | empty or a random number; their revisions reveal concurrent writes | API, leader | |
 //! | `state/mesh/{network,frontend,endpoint}/..` | `swarm_api::mesh` | API, leader | read |
 //! | `state/machine/M/{presence,report/ID,attach/KEY}` | `Presence`, `TaskStatus`, `AttachRequest` | M | read and write its own |
 //! | `state/machine/M/key` | its public key for encrypted networks | M | read and write its own |

@@ -1,4 +1,4 @@
-//! The two parts of the store that a machine keeps in memory.
+//! A machine's in-memory copies of two parts of the store: its own assignments, and the cluster's networks.
 
 use std::collections::BTreeMap;
 

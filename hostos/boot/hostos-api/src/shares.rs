@@ -49,7 +49,7 @@ pub enum Order {
         /// The desired binds. Each comes before the binds nested in it.
         binds: Vec<Bind>,
     },
-    /// Files have changed on the workstation: fetch the notices.
+    /// Files have changed on the workstation, so the machine should read and replay the pending changes.
     Changed,
 }
 

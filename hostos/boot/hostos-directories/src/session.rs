@@ -21,8 +21,8 @@ use crate::changes;
 use crate::mount::{attach, detach};
 use crate::port::Port;
 
-/// The pauses between checks for a server on the port. The first checks are frequent, because a booting machine is
-/// waiting.
+/// The short and the long pause between checks for a server on the port. The first checks use the short pause, because
+/// a booting machine is waiting.
 const PAUSES: [Duration; 2] = [Duration::from_millis(50), Duration::from_secs(1)];
 const FAST_LOOKS: u32 = 100;
 

@@ -158,8 +158,9 @@ fn record(message: &str) {
     }
 }
 
-/// Returns the reason why the machine must not restart, if there is one. `since_check` is the uptime if this boot began
-/// with errors on the disk, and `None` otherwise.
+/// Returns the reason why the machine must not restart, if there is one. `repairs` is whether the kernel arguments
+/// allow a repair, and `is_marked` is whether the disk's superblock records the error. `since_check` is the uptime if
+/// this boot began with errors on the disk, and `None` otherwise.
 fn objection(repairs: bool, is_marked: bool, since_check: Option<Duration>) -> Option<&'static str> {
     if !repairs {
         Some("its kernel arguments forbid a repair")

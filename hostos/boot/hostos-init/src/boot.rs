@@ -41,7 +41,7 @@ use crate::{
     power, ready, reclaim, recovery, root_image, space, state, system, units, watchdog, wipe, workstation,
 };
 
-/// The time between a failure of the metadata service and the restart.
+/// How long the machine waits after the cloud's metadata service has failed, before it restarts to try again.
 const RETRY_PAUSE: Duration = Duration::from_secs(10);
 
 /// How long to wait for the next daemon to answer before the boot counts as failed.
@@ -49,8 +49,8 @@ const DAEMON_LIMIT: Duration = scaled_timeout::DEFAULT;
 /// How long after a failed boot a late daemon can still make the machine ready.
 const LATE_LIMIT: Duration = Duration::from_secs(1800);
 
-/// The delay before modules are loaded on a ready machine. It leaves the CPU to the first request, since loading a
-/// module cannot be interrupted.
+/// The delay between the machine becoming ready and the loading of the remaining kernel modules. It leaves the CPU free
+/// for the first request to the engine, since loading a module cannot be interrupted.
 const FIRST_CALL: Duration = Duration::from_millis(500);
 
 /// The `nice` value of the lowest priority.

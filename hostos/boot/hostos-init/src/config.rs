@@ -129,7 +129,7 @@ pub(crate) enum Early {
     Settled(Outcome),
     /// The config, or a part of it, has to be fetched.
     Remote,
-    /// No config has been found without the network, or only the vendor data needs something fetched.
+    /// Either no config was found without the network, or one was found and only its vendor data needs the network.
     Unknown,
 }
 

@@ -93,7 +93,8 @@ fn read(reporter: &Reporter) -> Configuration {
     configuration
 }
 
-/// Writes the machine's two addresses to /etc/environment, where cluster units read them. Other lines are preserved.
+/// Writes the machine's address to /etc/environment, as both `COREOS_PRIVATE_IPV4` and `COREOS_PUBLIC_IPV4`, for
+/// cluster units to read. Other lines are preserved.
 pub(crate) fn write_environment(private: IpAddr) -> io::Result<()> {
     let text = fs::read_to_string(ENVIRONMENT).unwrap_or_default();
     let kept = fs::read_to_string(WRITTEN).unwrap_or_default();

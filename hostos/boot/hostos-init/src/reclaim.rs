@@ -1,14 +1,14 @@
-//! Returns disk blocks and memory that a virtual machine no longer uses to its hypervisor.
+//! Releases a virtual machine's unused disk blocks and memory to its hypervisor.
 //!
-//! Each check reads a few counters; the work is done only when they show that there is something to return.
+//! Each check reads a few counters; the work is done only when they show that there is something to release.
 
 pub(crate) mod disk;
 pub(crate) mod memory;
 
 use std::fs;
 
-/// The length of a sweep, in checks. During a sweep, small free blocks of memory are returned to the hypervisor too.
-/// The kernel needs about half a minute to report all free pages.
+/// The length of a sweep, in checks. A sweep is the period after memory was released, during which small free blocks
+/// are returned to the hypervisor too. The kernel needs about half a minute to report all free pages.
 const SWEEP_CHECKS: u32 = 4;
 
 /// The state that is carried from one check to the next.
@@ -20,7 +20,7 @@ pub(crate) struct Reclaimer {
 }
 
 impl Reclaimer {
-    /// Returns unused disk blocks and memory if that is worthwhile. Call it every ten seconds.
+    /// Releases unused disk blocks and memory to the hypervisor, if that is worthwhile. Call it every ten seconds.
     pub(crate) async fn check(&mut self) {
         if disk::is_due() {
             run("trim the state disk", disk::trim).await;
@@ -38,7 +38,8 @@ impl Reclaimer {
     }
 }
 
-/// Returns all unused resources as the machine falls asleep. All written data is on the disk afterwards.
+/// Releases all unused resources to the hypervisor as the machine falls asleep. All written data is on the disk
+/// afterwards.
 pub(crate) async fn everything() {
     run("sync the state disk", disk::settle).await;
     run("return memory", memory::release_all).await;

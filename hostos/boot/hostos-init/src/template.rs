@@ -14,7 +14,7 @@ use update_core::paths;
 use crate::report::Reporter;
 use crate::{identity, keep, own_disk};
 
-/// The file that holds the request while it is being fulfilled.
+/// The file that holds the request from `hostos template` while the machine's identity is being removed.
 const UNFINISHED: &str = "/var/lib/hostos/template-unfinished";
 /// The file that records the firmware's UUID at the last boot.
 const COMPUTER: &str = "/var/lib/hostos/computer";

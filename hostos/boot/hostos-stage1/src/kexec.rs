@@ -52,8 +52,8 @@ pub(crate) fn receive() -> io::Result<()> {
     Ok(())
 }
 
-/// Loads a kernel for kexec. `kernel` and `initramfs` are files in `directory`. The combined initramfs is written
-/// beside that directory.
+/// Loads a kernel for kexec, with the command line `line`. `kernel` and `initramfs` are files in `directory`. The
+/// directory's files are appended to a copy of the initramfs, which is written beside the directory.
 fn load(directory: &Path, kernel: &str, initramfs: &str, line: &str) -> io::Result<()> {
     let whole = directory.with_extension("initramfs");
     fs::copy(directory.join(initramfs), &whole)?;

@@ -25,8 +25,8 @@ pub(crate) fn files(root: &Path, kind: &str) -> Vec<PathBuf> {
     by_name.into_values().filter(|path| fs::metadata(path).map_or(true, |meta| meta.is_file())).collect()
 }
 
-/// Returns each line of a file with its location, skipping empty lines and comments. If the file cannot be read, adds
-/// the error to `problems`.
+/// Returns a file's lines as pairs of the location (`FILE:LINE`) and the text, skipping empty lines and comments. If
+/// the file cannot be read, adds the error to `problems`.
 pub(crate) fn lines(path: &Path, problems: &mut Vec<Problem>) -> Vec<(String, String)> {
     let shown = path.display().to_string();
     match text_input::read(path) {
@@ -38,7 +38,8 @@ pub(crate) fn lines(path: &Path, problems: &mut Vec<Problem>) -> Vec<(String, St
     }
 }
 
-/// Returns a text's lines with their locations, without empty lines and comments.
+/// Returns a text's lines as pairs of the location (`FILE:LINE`) and the text, skipping empty lines and comments.
+/// `shown` is the file name to use in the locations.
 pub(crate) fn content(text: &str, shown: &str) -> Vec<(String, String)> {
     let lines = text.lines().enumerate().map(|(index, line)| (format!("{shown}:{}", index + 1), line.trim()));
     lines

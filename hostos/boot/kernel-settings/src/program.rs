@@ -115,7 +115,7 @@ impl Run {
         self.each(&words, Self::word)
     }
 
-    /// Calls `work` for every word, even after a failure.
+    /// Calls `work` for each of `words`, even after a failure. Returns whether all calls succeeded.
     fn each(&mut self, words: &[String], work: fn(&mut Self, &str) -> bool) -> bool {
         let mut good = true;
         for word in words {

@@ -92,8 +92,9 @@ impl Drive {
     }
 }
 
-/// Reads files from the first device that exists. Blank and unreadable files count as missing. The exception is the
-/// first file, the user data: failing to read it is an error.
+/// Reads `paths` from the first of `devices` that exists, or returns `None` if neither exists. Failing to read the
+/// first path, which is the user data, is an error. Any other unreadable file counts as missing, and so does every
+/// blank file.
 fn read_drive<const N: usize>(
     devices: [&str; 2],
     paths: [&str; N],

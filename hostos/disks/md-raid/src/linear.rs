@@ -31,7 +31,7 @@ pub(crate) fn needs_device_mapper(member: &Path) -> io::Result<bool> {
     Ok(is_linear && !load_module("linear")?)
 }
 
-/// Joins the members, and makes `path` a link to the result.
+/// Concatenates the members into one device-mapper device, and makes `path` a symbolic link to that device.
 pub(crate) fn start(path: &Path, members: &[PathBuf]) -> io::Result<()> {
     let incomplete = || io::Error::other("a linear array needs each of its members exactly once");
     let array = members.first().and_then(|member| Superblock::read(member)).ok_or_else(incomplete)?;

@@ -31,7 +31,7 @@ pub enum AllowedNames {
 #[derive(Debug)]
 pub struct ClientCheck {
     by_ca: Arc<dyn ClientCertVerifier>,
-    /// The CA's certificates, one of which may be the client's own.
+    /// The trusted CA certificates. A client may also present one of them as its own certificate.
     trusted: Vec<CertificateDer<'static>>,
     revoked: Vec<CertificateRevocationListDer<'static>>,
     allowed: AllowedNames,

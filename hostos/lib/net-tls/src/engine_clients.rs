@@ -1,10 +1,11 @@
 //! Verifies an engine's clients against the CA, but refuses a machine's server certificate.
 //!
-//! One CA signs the certificates of both the machines and the users of a storage path. Up to 0.4.0, rmachine gave
-//! machines both `serverAuth` and `clientAuth`, and those certificates last 1,080 days, so a machine could otherwise
-//! act as a client of other engines. Users' own certificates often have both purposes too, so the purposes alone cannot
-//! tell the two apart. A machine's certificate is instead recognised by its whole profile, as rmachine wrote it. The
-//! CA's signature covers that profile, so the holder cannot change it.
+//! The same CA signs the certificates of all machines and users that share a storage path, such as `~/.rmachine`. Up to
+//! 0.4.0, rmachine gave machines both `serverAuth` and `clientAuth`, in certificates that last 1,080 days. Without this
+//! check, such a machine could act as a client of other engines. Users' certificates often have both purposes too, so
+//! the purposes alone do not identify a machine. Its certificate is instead recognised by the whole profile that
+//! rmachine wrote: `serverAuth`, the subject's attributes and the exact validity period. The CA's signature covers that
+//! profile, so the holder cannot change it.
 
 use std::sync::Arc;
 

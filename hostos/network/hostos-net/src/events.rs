@@ -21,7 +21,8 @@ const ATTRIBUTES: usize = 32;
 /// The offset of a link's name, which the kernel writes as the first attribute.
 const NAME: usize = ATTRIBUTES + 4;
 
-/// The maximum number of names in a filter, whose size is limited. With more names, every event passes.
+/// The maximum number of link names that the socket filter tests for, since a filter's size is limited. With more
+/// names, the filter accepts every event.
 const MAX_NAMES: usize = 64;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -19,7 +19,8 @@ pub(crate) const fn load(size: u32, offset: u32) -> sock_filter {
     statement(libc::BPF_LD | size | libc::BPF_ABS, offset)
 }
 
-/// Skips `equal` instructions if the loaded number is `value`, and `different` instructions otherwise.
+/// Builds a conditional jump that compares the loaded number with `value`. `equal` is the number of instructions to
+/// skip if they match, and `different` is the number to skip otherwise.
 pub(crate) const fn compare(value: u32, equal: u8, different: u8) -> sock_filter {
     sock_filter { jt: equal, jf: different, ..statement(libc::BPF_JMP | libc::BPF_JEQ, value) }
 }

@@ -124,7 +124,7 @@ impl Links {
         Ok(())
     }
 
-    /// Returns a global IPv6 address of `link` that is no longer tentative.
+    /// Returns a global IPv6 address of `link` that is no longer tentative, with its prefix length.
     pub async fn global_ipv6(&self, link: &Link) -> Result<Option<(Ipv6Addr, u8)>, NetworkError> {
         let failed =
             |source| NetworkError::Request { what: format!("list the addresses of {}", link.name), source };

@@ -17,7 +17,8 @@ use crate::rights::{self, Rights};
 /// The maximum size of a file of keys, in bytes.
 const LARGEST: u64 = 1024 * 1024;
 const RECHECK_INTERVAL: Duration = Duration::from_secs(2);
-/// fleetd's audit socket. Each datagram has four lines: user, address, action and refusal.
+/// fleetd's audit socket. Each datagram has four lines: the user, the client's address, the action, and the reason why
+/// the action was refused. The last line is empty if the action was allowed.
 const AUDIT_SOCKET: &str = "/run/fleet-audit.sock";
 
 /// A cluster user's line in an authorized keys file. fleetd manages the line, which ends with `ID rmachine-user=NAME`.

@@ -80,7 +80,8 @@ impl Connection {
         }
     }
 
-    /// Checks whether a credential may log in as `user`. An error ends the connection.
+    /// Returns the login if a credential may log in as `user`, and `None` if it is refused. Once the refusals reach
+    /// `MaxAuthTries`, returns an error, which ends the connection.
     fn check(&mut self, user: &str, credential: Credential<'_>) -> Result<Option<Login>, russh::Error> {
         let attempt = Attempt::new(&self.config, &self.options.accounts, user, self.ends);
         let tries = attempt

@@ -31,8 +31,8 @@ fn new_network(world: &World, spec: Value) -> Result<Network, String> {
     }
 }
 
-/// Creates a network with these options, and returns whether it is encrypted. An encrypted network is recognised by a
-/// VNI of at least 2^24. Releases without encryption must see that VNI as out of range.
+/// Creates a network with these options, and returns whether it is encrypted. An encrypted network has a VNI of at
+/// least 2^24, so that releases which cannot encrypt see the VNI as out of range.
 fn is_encrypted(world: &World, options: Value) -> bool {
     new_network(world, json!({ "Name": "n", "Options": options })).unwrap().vni >= 1 << 24
 }

@@ -25,7 +25,7 @@ pub(crate) struct World {
     pub(crate) clock_step: Nanos,
     pub(crate) fleet: Fleet,
     pub(crate) homes: Homes,
-    /// Whether the leader ignores homes, as release 0.4.0 does.
+    /// Whether the leader ignores `homes`, the record of which node has each replica's data, as release 0.4.0 does.
     pub(crate) leader_is_older: bool,
     restarting: BTreeSet<String>,
     /// The assignments, keyed by machine and task like `containers`.

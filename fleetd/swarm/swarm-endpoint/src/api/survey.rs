@@ -11,7 +11,7 @@ use crate::engines::{Answers, each};
 use crate::lock;
 use crate::schedule::Machine;
 
-/// The machines of these engines, in the same order.
+/// Collects the facts that placement needs about each engine's machine, in the order of `engines`.
 pub(super) async fn machines(engines: &[Arc<Engine>], with_images: bool) -> Vec<Machine> {
     each(engines, |engine| machine(engine, with_images))
         .await

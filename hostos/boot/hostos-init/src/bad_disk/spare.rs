@@ -71,7 +71,8 @@ impl Spare {
             .try_for_each(|name| self.add_tree(&directory.join(name), old, limit))
     }
 
-    /// Adds the target of `path` and its parent directories. Returns the canonical path, if the target exists.
+    /// Resolves symbolic links in `path`, and adds the resulting file and its parent directories to the copy. Returns
+    /// the resolved path, or `None` if the file does not exist.
     fn add_resolved(&mut self, path: &Path, old: &Self) -> io::Result<Option<PathBuf>> {
         let Some(real) = unless_missing(path.canonicalize())? else { return Ok(None) };
         real.ancestors().try_for_each(|path| self.add(path, old))?;

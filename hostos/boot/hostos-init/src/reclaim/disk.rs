@@ -35,7 +35,8 @@ pub(super) fn trim() -> io::Result<()> {
     hostos_stage1::trim::trim(Path::new(STATE)).map(drop)
 }
 
-/// Syncs and trims the state disk. Other filesystems are skipped, since their server may be gone.
+/// Syncs the state disk, and trims it if a trim is due. Other filesystems are not synced, since their file server may
+/// be gone.
 pub(super) fn settle() -> io::Result<()> {
     rustix::fs::syncfs(std::fs::File::open(STATE)?)?;
     let is_due = observe(|watcher, now| watcher.observe(now) | std::mem::take(&mut watcher.pending));

@@ -112,8 +112,8 @@ pub(super) fn release_all() -> io::Result<()> {
     fs::write("/proc/sys/vm/compact_memory", "1")
 }
 
-/// Sets whether small free blocks are returned too. This is normally off, because a busy machine would need those
-/// blocks again immediately.
+/// Sets whether the balloon also reports small free blocks of memory to the hypervisor. This is normally off, because a
+/// busy machine would need those blocks again immediately.
 pub(crate) fn report_single_pages(is_wanted: bool) {
     let order = if is_wanted { 0 } else { REPORTED_ORDER };
     if let Err(error) =

@@ -10,8 +10,9 @@ const NOT_RESTRICTING: &str = "AcceptEnv Banner ClientAliveCountMax ClientAliveI
 /// Words that select, or seem to select, the clients to which other lines apply.
 const STRUCTURE: [&str; 6] = ["Match", "Include", "Host", "User", "Group", "Address"];
 
-/// Prefixes that identify a word as a keyword of the ssh client or of another OpenSSH build. An initial capital letter
-/// is not enough to recognise a keyword, since a user's name may start with a capital too.
+/// Prefixes by which an unknown word is recognised as a keyword of the ssh client or of another OpenSSH build. A
+/// leading capital letter alone is not enough, since the word may be a user name that continues a list from the
+/// previous line.
 const KEYWORD_PREFIXES: &str = "Connect Control Forward Hash Identity Send Server Show Strict Use Visual";
 
 /// Parts of words that suggest an access rule.

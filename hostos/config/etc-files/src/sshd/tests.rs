@@ -7,7 +7,8 @@ fn config(text: &str) -> Config {
     Config::read(&of(&[(PATH, text)]), PATH)
 }
 
-/// Returns the settings for the user `ann`, who is in the groups `ann` and `ops` and connects from 10.1.2.3.
+/// Returns the settings for the user `ann`, and the keyword that denies her access, if any. She is in the groups `ann`
+/// and `ops`, and connects from 10.1.2.3.
 fn for_ann(config: &Config) -> (Settings, Option<&'static str>) {
     let groups = ["ann", "ops"].map(str::to_owned);
     let address = "10.1.2.3".parse().unwrap();

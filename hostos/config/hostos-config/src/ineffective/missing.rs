@@ -82,7 +82,7 @@ fn programs(config: &Config, unit: &UnitFile) -> Vec<String> {
     reasons.collect()
 }
 
-/// Explains why a program is missing, if it certainly is.
+/// Returns advice about a program that the machine is certain to lack, or `None` if the program may exist.
 fn absence(config: &Config, program: &str) -> Option<&'static str> {
     let (directory, name) = program.rsplit_once('/').unwrap_or(("", program));
     let known =

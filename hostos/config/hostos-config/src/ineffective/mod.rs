@@ -175,7 +175,8 @@ fn is_listed(patterns: &str, text: &str) -> bool {
     patterns.split_whitespace().any(|pattern| glob::matches(pattern, text))
 }
 
-/// Describes how the config uses a unit, if that use requires the unit to exist.
+/// Returns the words that precede a unit's name in the warning that the unit is missing: `enabling` or `a drop-in for`.
+/// Returns `None` if the config's entry does not need the unit to exist.
 fn use_of(unit: &Unit) -> Option<&'static str> {
     match unit.enabled {
         _ if unit.mask == Some(true) => None,

@@ -100,7 +100,8 @@ pub(crate) fn plan(storage: &Storage) -> Result<DiskPlan, DiskError> {
     Ok(plan)
 }
 
-/// Writes tables, then arrays, then filesystems. Returns the arrays for [`list_arrays`].
+/// Writes the partition tables, then creates the RAID arrays, and then the filesystems. Returns the arrays'
+/// `mdadm.conf` lines, to be passed to [`list_arrays`].
 pub(crate) fn write(plan: DiskPlan, storage: &Storage) -> Result<Vec<String>, DiskError> {
     for change in plan.tables {
         gpt::write(change)?;

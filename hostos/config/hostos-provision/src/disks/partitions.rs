@@ -203,7 +203,7 @@ impl Arrangement {
         Ok((first, last))
     }
 
-    /// Returns the free ranges, with their starts aligned to 1 MiB.
+    /// Returns the first and last sector of each free range. The first sector is aligned to 1 MiB.
     fn gaps(&self) -> Vec<(u64, u64)> {
         let mut taken: Vec<(u64, u64)> = self.table.values().map(|entry| (entry.first, entry.last)).collect();
         taken.sort_unstable();

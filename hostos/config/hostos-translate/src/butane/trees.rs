@@ -67,8 +67,9 @@ impl Translator<'_> {
         Ok(())
     }
 
-    /// Finds or creates the config's entry for the path `target`. `content` is the key that defines the entry's
-    /// content, and it is an error if the config has already set that key.
+    /// Finds or creates the entry for the path `target` in `list`, and returns the entry's JSON path. `content` is the
+    /// key that the tree is about to set, such as `contents.source` for a file. Fails if the config has already set
+    /// that key.
     fn claim(&mut self, tree: &Tree<'_>, list: &str, target: &str, content: &str) -> Result<String> {
         let entry = self.out.entry(list, "path", target, &tree.node.at);
         if self.out.get(&format!("{entry}.{content}")).is_some() {

@@ -140,8 +140,8 @@ impl NetDev {
         self.options.get(&option).is_some_and(|value| value.iter().any(|byte| *byte != 0))
     }
 
-    /// Returns the options that the kernel would reject for this bond, each with its attribute number and the setting
-    /// that it requires.
+    /// Returns the bond options that the kernel would reject because another setting is missing. Each tuple has the
+    /// option's key, its attribute number and the missing setting, such as `("UpDelaySec", 4, "MIIMonitorSec=")`.
     fn without_effect(&self) -> Vec<(&'static str, u16, &'static str)> {
         let mut found = Vec::new();
         if self.kind != "bond" {

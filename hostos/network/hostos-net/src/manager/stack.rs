@@ -63,7 +63,7 @@ impl Builder<'_> {
         false
     }
 
-    /// The link whose file asks for this VLAN.
+    /// Returns the link that a VLAN is on, which is the link whose `.network` file names the VLAN in `VLAN=`.
     fn parent_of(&self, vlan: &str) -> Option<&Device> {
         let carries = |device: &&Device| {
             let declared = self.configuration.declared(device);

@@ -27,7 +27,7 @@ pub(crate) struct Neighbour {
     pub(crate) classless: Arc<AtomicBool>,
     /// Whether IPv6 addresses come from DHCPv6 rather than from the router.
     pub(crate) managed: Arc<AtomicBool>,
-    /// The requests so far, each as its options.
+    /// The options of each DHCP request received so far, as pairs of code and value.
     pub(crate) received: Arc<Mutex<Vec<Vec<(u8, Vec<u8>)>>>>,
     ended: Arc<AtomicBool>,
 }
