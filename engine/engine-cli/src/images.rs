@@ -40,7 +40,7 @@ fn all_tags(name: &str, options: &Options<'_>) -> Result<bool, CliError> {
     Ok(all)
 }
 
-/// Returns an image name with its registry.
+/// Expands an image name to include its registry, so that `alpine` becomes `docker.io/library/alpine`.
 fn whole(name: &str) -> String {
     match name.split_once('/') {
         Some((host, _)) if host.contains(['.', ':']) || host == "localhost" => name.to_owned(),

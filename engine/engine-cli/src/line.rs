@@ -5,7 +5,8 @@ use clap::{Arg, ArgAction, Command};
 use crate::flags::{flag, one};
 use crate::subcommands::Subcommand;
 
-/// The command groups, which hold their own subcommands or aliases of top-level subcommands.
+/// The command groups, such as `docker container`. Each has a name, a description and a list of members. A member is a
+/// pair of its name within the group and the subcommand that it runs.
 const GROUPS: [(&str, &str, &[(&str, &str)]); 11] = [
     (
         "config",

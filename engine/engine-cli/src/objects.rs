@@ -10,7 +10,8 @@ use crate::format;
 use crate::http::{Body, CliError, Client, escape};
 use crate::life::each;
 
-/// The kinds of object that `inspect` searches, in order.
+/// The kinds of object that `inspect` searches, in order. Each comes with the parts of the API path that go before and
+/// after the object's name.
 const KINDS: [(&str, &str, &str); 4] = [
     ("container", "/containers/", "/json"),
     ("image", "/images/", "/json"),

@@ -114,7 +114,8 @@ pub fn blocking_get(stream: impl Read + Write, host: &str, target: &str, limit: 
     }
 }
 
-/// The error inside the [`io::Error`] that [`blocking_get`] returns for a status other than 200 and 502.
+/// An HTTP status other than 200, which [`blocking_get`] returns inside an [`io::Error`]. Status 502 is the exception:
+/// it is reported as the relay's reason for failing to reach the engine.
 #[derive(Debug, thiserror::Error)]
 #[error("it answers {status}")]
 #[non_exhaustive]

@@ -168,7 +168,8 @@ fn apply_mode(mount: &mut Mounted, mode: &str) {
     }
 }
 
-/// Splits a `--volumes-from` value into the container's name and its `ro` or `rw` mode.
+/// Parses a `--volumes-from` value such as `web:ro`. Returns the container's name, and false if the mode is `ro`, or
+/// true otherwise.
 pub fn split_volumes_from(spec: &str) -> Result<(&str, bool), String> {
     if spec.is_empty() {
         return Err("volumes-from specification cannot be an empty string".into());

@@ -35,8 +35,8 @@ pub struct Container {
     pub(crate) network: Mutex<Option<super::sandbox::Sandbox>>,
     /// Whether another container may ever have joined this container's network namespace.
     pub(crate) may_have_sidecars: AtomicBool,
-    /// Whether the container's published ports still need to be checked for conflicts on the user's workstation. This
-    /// refers to the container's latest start.
+    /// Whether the ports published by the container's latest start still need to be checked for conflicts on the user's
+    /// workstation.
     pub(crate) has_unchecked_ports: AtomicBool,
     pub(crate) removal_waiters: super::compat_delay::RemovalWaiters,
     /// The clients that wait to attach to the next run.

@@ -128,7 +128,8 @@ impl Daemon {
         entries
     }
 
-    /// Expands `name:address` into hosts entries. The address may be `host-gateway`.
+    /// Expands `name:address` into `(address, name)` entries for the hosts file. The special address `host-gateway`
+    /// gives one entry for each of the host's gateway addresses.
     fn extra_host(&self, text: &str) -> Vec<(String, String)> {
         let Some((name, address)) = text.split_once([':', '=']) else { return Vec::new() };
         if address != "host-gateway" {

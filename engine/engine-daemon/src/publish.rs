@@ -21,8 +21,8 @@ pub(crate) struct Target {
 }
 
 impl Target {
-    /// Returns the container address that receives the connections made to `host_ip`. Returns `None` if the container
-    /// is unreachable from that host address.
+    /// Returns the container address that receives the connections made to `host_ip`, and the name of the bridge that
+    /// the address is on. Returns `None` if the container is unreachable from `host_ip`.
     fn behind(&self, host_ip: IpAddr) -> Option<(IpAddr, String)> {
         let v4 = || self.ipv4.as_ref().map(|(address, bridge)| (IpAddr::V4(*address), bridge.clone()));
         let v6 = || self.ipv6.as_ref().map(|(address, bridge)| (IpAddr::V6(*address), bridge.clone()));

@@ -19,7 +19,7 @@ use super::{BoxFuture, Daemon};
 const GRACE: i64 = 5;
 /// The default stop timeout of a container, in seconds.
 const DEFAULT_TIMEOUT: i64 = 10;
-/// The time that the swarm agent gets to remove its tasks from the load balancers before it sends them their stop
+/// The time that the swarm agent gets to remove its tasks from the load balancers, before the tasks are sent their stop
 /// signals.
 const HANDOVER: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -83,8 +83,8 @@ impl Daemon {
         })
     }
 
-    /// Waits until the swarm agent has begun to stop each of `tasks`. Also returns once the host's own fleetd is gone.
-    /// During a shutdown, the host stops its fleetd and the engine at the same time.
+    /// Waits until the swarm agent has begun to stop each of `tasks`, or until the host's own fleetd is gone. That
+    /// fleetd may exit first, because a host that shuts down stops it and the engine at the same time.
     async fn until_agent_stops(&self, tasks: &[Arc<Container>]) {
         let is_untouched = |task: &Arc<Container>| {
             let record = task.record();

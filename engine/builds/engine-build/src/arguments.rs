@@ -44,7 +44,7 @@ impl Arguments {
         self.stage.clear();
     }
 
-    /// Marks the arguments that another stage has declared as used.
+    /// Marks an argument as used if it is marked as used in `other`, which holds the arguments of another stage.
     pub(crate) fn mention_all_of(&mut self, other: &Self) {
         self.referenced.extend(other.referenced.iter().cloned());
     }

@@ -46,8 +46,8 @@ fn common_steps(one: &Stage, other: &Stage) -> usize {
 }
 
 impl Builder {
-    /// Builds the needed stages, and copies the last stage's state into this builder. A few threads are enough to avoid
-    /// a deadlock, because stages start in order and wait only for earlier stages.
+    /// Builds the needed stages, and copies the last stage's state into this builder. There may be fewer threads than
+    /// stages. That cannot cause a deadlock, because stages start in order and wait only for earlier stages.
     pub(crate) fn build_stages(&mut self) -> Result<(), BuildError> {
         let needed = &self.schedule.needed;
         // If containers are kept, build one stage at a time. Otherwise a cancelled stage would leave containers that
@@ -94,8 +94,9 @@ impl Builder {
         self.build_stage(self.lane)
     }
 
-    /// Returns the image of an earlier stage, waiting for it if necessary. A stage that is referenced only through a
-    /// variable or an `ONBUILD` trigger was not scheduled in advance, so it is built now.
+    /// Returns the image of an earlier stage, waiting for it if necessary, or `None` if the stage is empty. A stage
+    /// that is referenced only through a variable or an `ONBUILD` trigger was not scheduled in advance, so it is built
+    /// now.
     pub(crate) fn stage_image(&mut self, index: usize) -> Result<Option<ImageId>, BuildError> {
         if self.schedule.needed.contains(&index) {
             self.wait_until(|progress| progress.has_done(index, usize::MAX))?;

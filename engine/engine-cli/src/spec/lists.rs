@@ -104,7 +104,8 @@ impl List {
     }
 }
 
-/// Parses `key=value,key=value`. A single word is taken as the value of the key `main`.
+/// Parses `key=value,key=value` into pairs. Text without any `=` becomes a single pair, with the argument `main` as its
+/// key and the whole text as its value.
 fn fields<'a>(given: &'a str, main: &'a str) -> Vec<(&'a str, &'a str)> {
     match given.contains('=') {
         true => given.split(',').map(|field| field.split_once('=').unwrap_or((field, ""))).collect(),

@@ -99,7 +99,7 @@ impl Stack {
     }
 }
 
-/// Returns the networks that a service names, or the default network if it names none.
+/// Returns the name and options of each network that a service lists, or the default network if it lists none.
 pub(super) fn attached(networks: &Value) -> Vec<(String, Value)> {
     let named = networks.as_object().filter(|named| !named.is_empty());
     named.map_or_else(|| vec![("default".into(), json!({}))], |named| named.clone().into_iter().collect())

@@ -28,7 +28,8 @@ fn requested(settings: &EndpointSettings) -> impl Iterator<Item = &str> {
     all.into_iter().flat_map(|all| all.split(','))
 }
 
-/// Parses `net.X.Y.IFNAME.Z=V`. Clients may write the placeholder in lower case.
+/// Parses `net.X.Y.IFNAME.Z=V` into the path `net/X/Y/IFNAME/Z` and the value `V`. `IFNAME` is a literal placeholder
+/// for the interface's name, and clients may write it in lower case.
 fn parse(entry: &str) -> Option<(String, String)> {
     let (key, value) = entry.split_once('=')?;
     let parts: Vec<&str> = key.splitn(5, '.').collect();

@@ -58,7 +58,8 @@ pub fn sort(candidates: &mut [Candidate]) {
 mod tests {
     use super::*;
 
-    /// Chooses gateways among `(name, priority, families)` triples. A network without families is internal.
+    /// Returns the names of the networks chosen as the IPv4 and the IPv6 gateway. Each network is given as `(name,
+    /// priority, families)`, and is internal if `families` is empty.
     fn gateways(networks: &[(&str, i64, &str)]) -> (Option<String>, Option<String>) {
         let candidate = |(name, priority, families): &(&str, i64, &str)| Candidate {
             network: (*name).to_owned(),

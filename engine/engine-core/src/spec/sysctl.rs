@@ -63,7 +63,8 @@ pub fn namespaced_sysctls(
     Ok(all)
 }
 
-/// Converts a sysctl name to dot-separated form. In a slash-separated name, dots belong to the components.
+/// Converts a sysctl name to dot-separated form. Dots inside the components of a slash-separated name become slashes,
+/// so `net/ipv4/conf/eth0.1/forwarding` becomes `net.ipv4.conf.eth0/1.forwarding`.
 fn dotted(key: &str) -> String {
     let swap = |c| match c {
         '.' => '/',

@@ -115,8 +115,8 @@ impl Networks {
         with_router(Pool::new(subnet, Some(gateway), range), config.default_gateways[0])
     }
 
-    /// Chooses the default bridge's subnet. In order of preference, this is the subnet of an existing docker0, the
-    /// previous subnet, or the first free subnet.
+    /// Chooses the default bridge's subnet, and returns it with its gateway address. In order of preference, the subnet
+    /// is that of an existing docker0, the previous subnet, or the first free subnet.
     fn default_subnet(&self, old: Option<&NetRecord>) -> Result<(Subnet, IpAddr)> {
         let there = bridge::addresses("docker0").unwrap_or_default();
         if let Some((address, prefix)) = there.into_iter().find(|(address, _)| address.is_ipv4()) {

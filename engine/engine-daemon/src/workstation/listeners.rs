@@ -98,8 +98,8 @@ fn inodes(pid: i32) -> impl Iterator<Item = u64> {
     })
 }
 
-/// Parses a line of the kernel's socket table. Returns `None` unless the socket belongs to a server that the
-/// workstation can reach.
+/// Parses a line of the kernel's socket table into the socket's inode and port. Returns `None` unless the socket
+/// belongs to a server that the workstation can reach.
 fn parse(protocol: Protocol, line: &str) -> Option<(u64, Port)> {
     const LISTENING: &str = "0A";
     const UNCONNECTED: &str = "07";

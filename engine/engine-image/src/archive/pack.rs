@@ -215,7 +215,8 @@ fn describe(path: &[u8], kind: Kind, stat: &Stat) -> Entry {
     entry
 }
 
-/// Reads a file's capabilities, the only extended attribute that images carry.
+/// Reads `security.capability`, the only extended attribute that images carry. Returns a list with its name and value,
+/// or an empty list if the attribute cannot be read.
 fn capability(file: BorrowedFd<'_>) -> Vec<(Vec<u8>, Vec<u8>)> {
     const NAME: &str = "security.capability";
     let mut value = [0; 64];

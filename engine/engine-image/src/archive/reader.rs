@@ -411,7 +411,8 @@ fn parse_decimal(text: &[u8]) -> io::Result<u64> {
         .ok_or_else(|| bad("archive/tar: invalid number in a PAX record"))
 }
 
-/// Parses a possibly negative number of seconds with an optional fraction.
+/// Parses a PAX time, such as `1.5` or `-1.5`, into seconds and nanoseconds. The seconds are rounded down, so the
+/// nanoseconds are never negative.
 fn parse_time(text: &[u8]) -> io::Result<(i64, u32)> {
     let invalid = || bad("archive/tar: invalid time in a PAX record");
     let text = std::str::from_utf8(text).map_err(|_| invalid())?;

@@ -119,7 +119,8 @@ pub struct Registry {
 
 struct Inner {
     config: RegistryConfig,
-    /// The cached HTTP clients, each with a stamp of the certificate files that it was built from.
+    /// The cached HTTP clients, keyed by the host and by whether its certificate is verified. Each client comes with a
+    /// stamp of the certificate files that it was built from.
     clients: Mutex<HashMap<(String, bool), (u64, reqwest::Client)>>,
     transfers: transfers::Transfers,
 }

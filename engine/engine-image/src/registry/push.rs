@@ -449,7 +449,8 @@ fn compress(store: &Store, layer: &Layer) -> Result<(tempfile::NamedTempFile, Bl
     Ok((file, BlobInfo { digest, size, media_type: LAYER_GZIP.into() }))
 }
 
-/// Encodes a manifest in Docker's format, or in OCI's format if any layer requires that.
+/// Encodes a manifest in Docker's format, or in OCI's format if any layer requires that. Returns the manifest's media
+/// type and bytes.
 fn manifest_of(mut config: Descriptor, mut layers: Vec<Descriptor>) -> Result<(&'static str, Vec<u8>)> {
     let is_oci = layers.iter().any(|layer| layer.media_type.starts_with("application/vnd.oci."));
     for layer in &mut layers {

@@ -67,7 +67,8 @@ fn an_unsupported_key_is_explained_despite_the_fallback_to_http() {
     assert!(error.contains("https://") && error.contains("P-521 keys are not supported"), "{error}");
 }
 
-/// Starts a SOCKS 5 proxy that resolves only Docker Hub's name, and connects it to `port`.
+/// Starts a SOCKS 5 proxy that accepts only connections to Docker Hub's host name, and relays them to the local `port`.
+/// Returns the settings for using this proxy.
 fn proxy_to(port: u16) -> Proxies {
     let relay = move |mut client: TcpStream| -> io::Result<u64> {
         client.read_exact(&mut [0; 3])?;

@@ -19,7 +19,8 @@ struct World {
     fixture: Fixture,
     mock: Mock,
     store: Store,
-    /// Decides whether the download of the base layer from `app0` may proceed.
+    /// Requests for the base layer block until this is set. If it is set to false, the request from `app0` is then
+    /// refused with status 403.
     gate: Arc<OnceLock<bool>>,
     base_requests: Arc<Mutex<usize>>,
 }

@@ -65,7 +65,8 @@ pub fn parse_instruction(text: &str, line: usize, escape: char) -> Result<Instru
     parse_with_flags(text, line, escape).map(|(instruction, _)| instruction)
 }
 
-/// Flags by name, without their dashes, in order.
+/// An instruction's flags in the order written. Each is a pair of its name, without the dashes, and the value after
+/// `=`, if any.
 pub(super) type GivenFlags = Vec<(String, Option<String>)>;
 
 /// Parses one logical line. Also returns the instruction's flags, because [`Command`] has no field for most of them.

@@ -83,7 +83,8 @@ impl Selected {
         }
     }
 
-    /// Whether an entry passes `--exclude`. An excluded directory passes if an exception includes something below it.
+    /// Whether an entry is still selected after `--exclude` is applied. An excluded directory stays selected if a `!`
+    /// pattern includes something below it.
     pub(super) fn includes(&self, entry: &Entry<'_>, path: &Path) -> io::Result<bool> {
         if self.exclude.is_empty()
             || path.as_os_str().is_empty()

@@ -282,8 +282,8 @@ impl Planner<'_> {
         Root::Image(image)
     }
 
-    /// Finds a named context. Names are compared as image references, so `alpine` equals
-    /// `docker.io/library/alpine:latest`.
+    /// Finds a named context, and returns its name in the settings and its kind. Names are compared as image
+    /// references, so `alpine` equals `docker.io/library/alpine:latest`.
     fn context(&self, name: &str) -> Option<(String, ContextKind)> {
         let canonical = |name: &str| {
             let lower = name.to_lowercase();

@@ -122,7 +122,8 @@ pub(super) struct InlineStep {
     pub created: u64,
 }
 
-/// Imports the steps of the `--cache-from` images. An unavailable image is reported and skipped.
+/// Returns the cached steps of the `--cache-from` images, each with its definition key. An unavailable image is
+/// reported and skipped.
 pub(super) async fn import(runner: &Runner, progress: &ProgressSink) -> Vec<(Digest, InlineStep)> {
     let options = &runner.options;
     if options.no_cache {

@@ -159,7 +159,8 @@ fn unexpected() -> Status {
     Status::failed("the client sent a packet that was not requested")
 }
 
-/// Builds the gRPC metadata for one key. If any value is not valid in a header, all values of the key are encoded.
+/// Builds the gRPC metadata for one key. If any value is not valid in a header, all values are percent-encoded, and an
+/// extra entry `KEY-encoded` says so.
 fn metadata(key: &str, values: &[String]) -> Vec<(String, String)> {
     let is_plain = |value: &String| value.bytes().all(|b| matches!(b, b' '..=b'~')) && value.trim() == value;
     if values.iter().all(is_plain) {
