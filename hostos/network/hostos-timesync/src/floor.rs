@@ -1,4 +1,5 @@
-//! Provides a lower bound for the clock at boot, which is the image's build time or the last time that seemed correct.
+//! Provides a lower bound for the clock at boot. The bound is the later of the image's build time and the last known
+//! good time.
 
 use std::fs;
 use std::path::Path;

@@ -1,5 +1,5 @@
-//! Runs work that may block, such as waiting for a device, mounting or turning swap off, in a separate process. The
-//! supervisor's loop therefore never waits for a disk or a server.
+//! Runs blocking work in a separate process, so that the supervisor's loop never waits for a disk or a server. Examples
+//! are waiting for a device, mounting a file system and turning swap off.
 //!
 //! The process is a fork of the supervisor and executes no other program. Its standard error goes to the journal as the
 //! unit's own output.

@@ -1,8 +1,8 @@
-//! Applies a [`MountPlan`] in a child process. It builds the tree in a staging directory, restricts it, and makes it
-//! the root.
+//! Applies a [`MountPlan`] in a child process. It builds the file system tree in a staging directory, restricts it, and
+//! makes it the root.
 //!
-//! Paths are opened without following symlinks. The plan contains resolved paths, so any symlink must have appeared
-//! after planning.
+//! Paths are opened without following symlinks. This breaks no valid path, because the plan contains resolved paths:
+//! any symlink must have appeared after planning.
 #![allow(unsafe_code, reason = "mount_setattr has no safe form")]
 
 use std::collections::BTreeMap;

@@ -227,8 +227,8 @@ impl Supervisor {
         Ok(())
     }
 
-    /// Processes the consequences of the latest events. If they complete a shutdown, closes the host and records the
-    /// final action.
+    /// Processes the consequences of the latest events. If they complete a shutdown, performs its last step and records
+    /// the final action, such as a reboot.
     pub(crate) fn dispatch(&mut self) {
         self.units.dispatch();
         self.remove_transient_units();

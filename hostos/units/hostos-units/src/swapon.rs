@@ -41,7 +41,7 @@ fn finish(program: &str, outcome: Result<Vec<String>, String>) -> ExitCode {
     ExitCode::from(u8::from(!problems.is_empty()))
 }
 
-/// Turns swap areas on or off. Continues after an area fails, and returns all errors.
+/// Turns swap areas on or off. Continues after an area fails, and returns the errors of all failed areas in `Ok`.
 fn run(args: &[OsString], is_on: bool) -> Result<Vec<String>, String> {
     let mut names = Vec::new();
     let mut flags = Vec::new();

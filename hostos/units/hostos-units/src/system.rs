@@ -93,7 +93,8 @@ impl System {
         self.warn("", &warnings);
     }
 
-    /// Performs the last step of a shutdown.
+    /// Performs the last step of a shutdown. Kills all remaining processes if this is PID 1, removes the control
+    /// socket, and sends the pending responses to clients.
     pub(crate) fn close(&mut self) {
         self.log.report_dropped(Moment(u64::MAX));
         if self.options.pid1 {

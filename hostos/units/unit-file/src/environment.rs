@@ -22,7 +22,7 @@ fn assignment(word: &str) -> Option<(String, String)> {
     valid_variable_name(name).then(|| (name.to_owned(), value.to_owned()))
 }
 
-/// Replaces `${NAME}` and `$$` in a value that is one argument.
+/// Expands `${NAME}` and `$$` in `text`, without splitting the result into words.
 #[must_use]
 pub fn expand_value(text: &str, lookup: &dyn Fn(&str) -> Option<String>) -> String {
     expand_braced(text, lookup)

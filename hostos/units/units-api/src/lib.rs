@@ -36,9 +36,8 @@ pub const TRANSIENT_KEY: &str = "X-RemoveWhen";
 /// Longest line either side accepts, in bytes.
 pub const LONGEST_LINE: usize = 4 * 1024 * 1024;
 
-/// The prefix that marks a warning about an invalid setting. In the warning, it comes after the file name and line
-/// number. The protocol carries warnings as plain text, so clients recognise such a warning by this prefix. The prefix
-/// must not change.
+/// The words `could not read`, which follow the file name and line number in a warning about an invalid setting. They
+/// must not change: the protocol carries warnings as plain text, so clients recognise such a warning by this prefix.
 pub const INVALID_SETTING_PREFIX: &str = "could not read";
 
 /// A request from a client, sent as one line.

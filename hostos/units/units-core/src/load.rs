@@ -345,7 +345,8 @@ impl Unit {
     }
 }
 
-/// Returns the implicit text of a slice or device unit, which needs no file.
+/// Returns the text of an implicit unit file for a slice or device unit, since these need no real file. Returns `None`
+/// for other kinds of unit.
 fn kernel_made(name: &UnitName) -> Option<String> {
     match name.kind() {
         UnitKind::Slice => Some(format!("[Unit]\nDescription=Slice {name}\n")),

@@ -160,7 +160,7 @@ impl<H: Host> Units<H> {
         }
     }
 
-    /// Queues a unit for unloading if it has no file and no relation to another unit. Without this clean-up, clients
+    /// Queues for unloading every unit that has no file and no relation to another unit. Without this clean-up, clients
     /// could exhaust the memory of PID 1 by querying names that do not exist.
     pub fn forget_missing_units(&mut self) {
         let unknown = self.names.values().copied().filter(|id| {

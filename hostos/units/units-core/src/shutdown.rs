@@ -33,7 +33,8 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 pub(crate) struct Shutdown {
     action: ShutdownAction,
     began: Moment,
-    /// Whether any unit sets its own stop timeout.
+    /// Whether a running unit sets its own stop timeout, which lets the shutdown deadline be extended. It is cleared if
+    /// all such units stop within the first half of the normal deadline.
     has_explicit_timeout: bool,
     /// Whether the deadline has passed and the remaining processes were sent SIGKILL.
     forced: bool,
@@ -219,12 +220,12 @@ impl<H: Host> Units<H> {
         self.deadlines.set(Timeout::Shutdown, self.host.now().after(KILL_GRACE));
     }
 
-    /// Returns the shutdown deadline as extended for the units in `left`, which have not stopped yet. Returns `None` if
-    /// no unit has an explicit stop timeout, or if there is nothing left to wait for.
+    /// Returns an extended shutdown deadline, which gives the units in `left` the time that they still need to stop.
+    /// Returns `None` if there is nothing left to wait for, or if the deadline may not be extended.
     ///
-    /// The extension applies even if the unit with the explicit timeout has already stopped. Other units may have
-    /// waited for that unit, and still need their own time to stop. However, there is no extension if all units with an
-    /// explicit timeout stopped within the first half of the normal deadline.
+    /// It may be extended only if a unit with an explicit stop timeout was still running halfway to the normal
+    /// deadline. That unit may have stopped since: other units may have waited for it, and still need their own time to
+    /// stop.
     fn stated_end(&self, left: &[UnitId], now: Moment) -> Option<Moment> {
         let shutdown = self.shutdown.as_ref().filter(|shutdown| shutdown.has_explicit_timeout)?;
         let end = shutdown.began.after(SHUTDOWN_TIMEOUT);

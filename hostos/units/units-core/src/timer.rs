@@ -14,9 +14,9 @@ use crate::states::{ActiveState, JobKind, StartError};
 use crate::unit::Detail;
 use crate::units::Units;
 
-/// The largest backward step of the clock that a persistent timer ignores. If the recorded time of the timer's last run
-/// is at most this far in the future, the timer keeps that time, so that it does not repeat the run. A time further in
-/// the future is reset to the current time.
+/// The largest backward step of the clock that a persistent timer ignores. After such a step, the timer's last run may
+/// seem to be in the future. Up to this limit, the timer keeps the recorded time, so that it does not repeat the run.
+/// Beyond it, the recorded time is reset to the current time.
 const SMALL_CORRECTION: Duration = Duration::from_secs(60);
 
 #[derive(Debug)]

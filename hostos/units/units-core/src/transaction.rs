@@ -95,7 +95,8 @@ impl<'a> Transaction<'a> {
         &self.units[id.index()]
     }
 
-    /// Resolves a job kind against the unit's current state. Returns `None` if the job would have no effect.
+    /// Converts a conditional job kind, such as `TryRestart`, to a plain kind according to whether the unit is active.
+    /// Returns `None` if the job would have no effect.
     fn collapse(&self, kind: JobKind, id: UnitId) -> Option<JobKind> {
         let active = self.unit(id).active.is_active_or_activating();
         match kind {

@@ -173,7 +173,8 @@ pub(crate) fn verify_payload(release: &Release) -> Result<(), DiskError> {
     payload(release).into_iter().try_for_each(|(_, source)| release.verify(source))
 }
 
-/// The large files of a slot, each with its name in the release.
+/// Returns the large files of a slot: the kernel, the initramfs and the root. Each pair is the file's name in the slot
+/// and its name in the release.
 pub(crate) fn payload(release: &Release) -> [(&'static str, &str); 3] {
     let [kernel, initramfs, root] = release.slot_files();
     [(KERNEL, kernel), (INITRAMFS, initramfs), (ROOT, root)]

@@ -74,7 +74,7 @@ impl<M: Medium> Installation<M> {
         Self::begin_request(medium, release, options, None)
     }
 
-    /// Begins an installation like [`Self::begin`], and records the id of the request for it. See
+    /// Begins an installation like [`Self::begin`], and records the installation request's id on the disk. See
     /// [`BootDisk::request`].
     pub fn begin_request(
         medium: M,
@@ -86,8 +86,8 @@ impl<M: Medium> Installation<M> {
     }
 
     /// Begins an installation like [`Self::begin`], but makes the firmware start GRUB directly instead of through shim.
-    /// This is only for firmware without Secure Boot. Shim would hash GRUB even without Secure Boot, which takes a
-    /// second on an emulated CPU.
+    /// This is only for firmware without Secure Boot. It saves a second on an emulated CPU, because shim hashes GRUB
+    /// even when Secure Boot is off.
     pub fn begin_without_shim(
         medium: M,
         release: &Release,

@@ -18,7 +18,7 @@ pub fn release(dir: &Path, version: &str) -> Result<Release, DiskError> {
     release_for(Arch::Amd64, dir, version)
 }
 
-/// Writes a test release for `arch`. Like the earliest releases, an amd64 release names no architecture.
+/// Writes a test release for `arch`. For amd64, the manifest omits the architecture, as the earliest releases do.
 pub fn release_for(arch: Arch, dir: &Path, version: &str) -> Result<Release, DiskError> {
     let content = |name: &str, count| format!("{name} {version}\n").repeat(count).into_bytes();
     let mut contents =

@@ -45,7 +45,7 @@ impl<M: Medium> BootDisk<M> {
         })
     }
 
-    /// The config of the last reset.
+    /// Returns the Ignition config that was stored by the last request for a reset, if any.
     pub fn reset_config(&self) -> Result<Option<Vec<u8>>, DiskError> {
         Ok(BOOT_VOLUME.read(&self.medium, RESET_CONFIG)?.filter(|config| !config.is_empty()))
     }

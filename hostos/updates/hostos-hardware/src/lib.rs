@@ -51,7 +51,7 @@ fn firmware() -> Firmware {
     }
 }
 
-/// The values of the lines `key: value`.
+/// Returns the value of each `key: value` line in `text` that has this key.
 fn values<'a>(text: &'a str, key: &'a str) -> impl Iterator<Item = &'a str> {
     let pairs = text.lines().filter_map(|line| line.split_once(':'));
     pairs.filter(move |(name, _)| name.trim() == key).map(|(_, value)| value.trim())

@@ -73,7 +73,7 @@ pub(crate) fn lock(updater: &mut Updater<'_>, settings: &Settings) -> Result<()>
     request(updater.host, &locks, PRE_REBOOT).context("waiting to restart")
 }
 
-/// Releases the locks that were requested.
+/// Releases the restart locks that this machine has requested, if any.
 pub(crate) fn unlock(updater: &mut Updater<'_>) -> Result<()> {
     if let Some(locks) = &updater.record().locks {
         request(updater.host, locks, STEADY_STATE).context("waiting to release the restart lock")?;

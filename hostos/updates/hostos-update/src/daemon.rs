@@ -269,7 +269,8 @@ impl<'a> Daemon<'a> {
     }
 }
 
-/// Replaces the pending update with the channel's current offer, or drops the update if there is no offer.
+/// Replaces the pending update with the release that the channel now offers, or drops the update if there is no offer.
+/// If the channel's release is held back, returns the reason.
 fn follow(updater: &mut Updater<'_>, found: Lookup) -> Result<Option<String>> {
     let note = match found {
         Lookup::Available(offer) => return offer.stage(updater, Urgency::Automatic).map(|()| None),

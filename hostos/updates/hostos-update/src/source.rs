@@ -54,7 +54,8 @@ impl Offer {
         Ok(())
     }
 
-    /// Makes these files of the manifest available in the release's directory.
+    /// Downloads the named files of the release into its directory. Does nothing if the release came from a local
+    /// directory.
     pub(crate) fn fetch(&self, host: &Host, names: &[&str]) -> Result<()> {
         if !is_url(&self.address) {
             return Ok(());

@@ -32,7 +32,7 @@ const IDENTITY: [&str; 12] = [
 ];
 
 const NETWORK: &str = "/etc/systemd/network";
-/// The name prefixes of the files that were generated from a provider's data.
+/// The name prefixes of the `.network` files that were generated from a cloud provider's data.
 const PROVIDED: [&str; 2] = ["50-cloud-init-", "zz-cloud"];
 
 /// The paths that prevent a machine from becoming a template, each with a description for the error message. They hold

@@ -79,7 +79,7 @@ pub struct Disk {
     pub removable: bool,
     /// Whether the running system booted from this disk.
     pub boot_medium: bool,
-    /// Whether an installation would destroy something.
+    /// What the disk holds, which shows whether an installation would destroy data.
     pub content: Content,
     /// A human-readable description of the disk's content: the filesystems, the installed release, or why the disk is
     /// unusable.

@@ -16,8 +16,8 @@ pub const KEXEC_FILE: &str = "kexec.zst";
 /// The file of a release that holds its [`Drivers`].
 pub const DRIVERS_FILE: &str = "drivers.json";
 
-/// The path at which the installer finds the directory that was appended to its initramfs. The directory needs a mount
-/// that can hold files and stays mounted. Among the mounts of the initramfs, only `/dev` qualifies.
+/// The path at which the installer finds the directory that was appended to its initramfs. It is below `/dev`, because
+/// that is the only mount of the initramfs that can hold files and stays mounted.
 pub const DIRECTORY: &str = "/dev/.takeover";
 
 /// The installer's config in [`DIRECTORY`].

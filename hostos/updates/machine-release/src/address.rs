@@ -20,9 +20,9 @@ pub struct Origin {
 }
 
 impl Origin {
-    /// Returns the origin that was compiled in, if there is one. `trusted_key` is the key that the program was built to
-    /// trust. If it differs from the origin's key, the result is `None`. A debug build always returns `None`, so that
-    /// tests do not use the network.
+    /// Returns the origin that was compiled in, if there is one. Returns `None` if the origin's key differs from
+    /// `trusted_key`, the key that the program was built to trust. A debug build always returns `None`, so that tests
+    /// do not use the network.
     #[must_use]
     pub fn built_in(trusted_key: Option<&str>) -> Option<Self> {
         let origin = Self {

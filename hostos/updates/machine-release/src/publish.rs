@@ -43,8 +43,8 @@ pub enum PublishError {
     /// The version to withdraw is not in the channel.
     #[error("the channel has no release {0}")]
     Unknown(Version),
-    /// The requested minimum version is too high. It is rejected because machines remember the minimum, so a mistyped
-    /// value would block all their future updates.
+    /// The requested minimum version is higher than every release in the channel. It is rejected because machines
+    /// remember the minimum, so a mistyped value would block all their future updates.
     #[error("the minimum version {0} is higher than every release of the channel")]
     Minimum(Version),
 }
@@ -195,9 +195,9 @@ fn without_kernel(entry: &Entry) -> String {
     entry.version.to_string().split('+').next().unwrap_or_default().to_owned()
 }
 
-/// Creates a symlink to a release. The link's path has the release's version without the kernel suffix. `rmachine`
-/// looks for its image and cloud disks under that name. An existing link is never changed to a later build, because
-/// caches treat these files as immutable.
+/// Creates a symlink to a release under its version without the kernel suffix, which is where `rmachine` looks for its
+/// image and cloud disks. An existing link is never changed to a later build, because caches treat these files as
+/// immutable.
 fn link_without_kernel(source: &Path, entry: &Entry, arch: Arch) -> Result<(), PublishError> {
     let dir = source.join(without_kernel(entry));
     let link = dir.join(arch.release_directory(entry.flavor));

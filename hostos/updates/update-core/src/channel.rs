@@ -81,8 +81,9 @@ impl Entry {
         ReleaseId { version: self.version.to_string(), digest: self.digest.clone() }
     }
 
-    /// Returns the time at which the rollout reaches a machine. Each machine can compute this time without a server,
-    /// and each release reaches the machines in a different order.
+    /// Returns the time at which the rollout reaches a machine. The time comes from a hash of the machine's id and the
+    /// release's digest, so each machine can compute it without a server, and each release reaches the machines in a
+    /// different order.
     fn due(&self, machine_id: &str) -> u64 {
         let hash = Sha256::digest(format!("{machine_id}{}", self.digest));
         let position = u64::from(u16::from_be_bytes([hash[0], hash[1]]));

@@ -32,8 +32,8 @@ impl Array {
         *self.elements.borrow_mut() = keys.zip(values).collect();
     }
 
-    /// Returns the keys, whose order POSIX leaves unspecified. Integer keys ascend, as scripts written for gawk expect.
-    /// Other keys are in insertion order, unless a key was deleted.
+    /// Returns the keys, whose order POSIX leaves unspecified. If all keys are integers, they ascend, as scripts
+    /// written for gawk expect. Otherwise they are in insertion order, unless a key was deleted.
     pub(crate) fn keys(&self) -> Vec<Text> {
         let mut keys: Vec<Text> = self.elements.borrow().keys().cloned().collect();
         let integer = |key: &Text| str::from_utf8(key).ok()?.parse::<i64>().ok();

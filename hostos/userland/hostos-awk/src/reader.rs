@@ -23,7 +23,8 @@ pub(crate) enum Terminator {
 pub(crate) struct Reader {
     file: File,
     buffer: Vec<u8>,
-    /// The offset of the next record. The preceding byte is kept, so that `^` matches only at the start of the file.
+    /// The offset of the next record in `buffer`. The byte before it stays in the buffer, so that a `^` in `RS` matches
+    /// only at the start of the file.
     start: usize,
     is_at_end: bool,
 }

@@ -20,7 +20,7 @@ pub(crate) enum Splitter {
 }
 
 impl Splitter {
-    /// Reads a list such as `2 1:3 *`.
+    /// Parses a value of `FIELDWIDTHS`, such as `2 1:3 *`.
     pub(crate) fn widths(list: &str) -> Option<Self> {
         let width = |word: &str| {
             let (skipped, taken) = word.split_once(':').unwrap_or(("0", word));

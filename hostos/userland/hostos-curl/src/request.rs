@@ -204,11 +204,11 @@ impl Request {
     }
 }
 
-/// Returns the request's path and query as the user wrote them in `text`. The parsed URL cannot be used for this,
-/// because parsing escapes quotes and braces and turns backslashes into slashes.
+/// Returns the request's path and query as the user wrote them in `text`, followed by anything that the options
+/// appended. `parsed` is the result of parsing `text`, and `url` is that URL with the options' additions.
 ///
-/// `parsed` is the result of parsing `text`. `url` is the final URL, to which the options may have appended something.
-/// The result includes that addition.
+/// The parsed path and query are not sent, because parsing escapes quotes and braces and turns backslashes into
+/// slashes. Returns `None` if they must be sent after all, as when the path has a `.` or `..` component.
 pub(crate) fn written_target(text: &str, parsed: &Url, url: &Url) -> Option<String> {
     const REJECTED_BY_HYPER: &AsciiSet = &CONTROLS.add(b'"').add(b'<').add(b'>').add(b'`');
     let text =

@@ -216,7 +216,7 @@ impl Link {
         text
     }
 
-    /// Formats a line for each alternative name, preceded by `end`.
+    /// Formats a line for each of the link's alternative names. Each line is preceded by the line separator `end`.
     pub(crate) fn name_lines(&self, end: &str) -> String {
         self.alternative_names
             .iter()

@@ -3,7 +3,7 @@
 use rtnetlink::packet_route::link::Stats64;
 use serde_json::{Value, json};
 
-/// Formats the counters as four lines, each preceded by `end`.
+/// Formats the counters as four lines, each preceded by the line separator `end`.
 pub(crate) fn lines(of: &Stats64, end: &str) -> String {
     let received =
         [of.rx_bytes, of.rx_packets, of.rx_errors, of.rx_dropped, of.rx_missed_errors, of.multicast];

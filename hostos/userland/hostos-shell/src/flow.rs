@@ -59,9 +59,10 @@ impl Shell {
     /// Exits the shell because a command failed under `set -e`. As in bash, the `EXIT` trap runs in the context of the
     /// failed command, with that command's redirections, `$@` and `FUNCNAME`.
     ///
-    /// In two cases the trap must not run yet: inside a function or builtin that was called with redirections, and
-    /// inside evaluated text (such as `eval`) outside any function. This method then returns `Unwind::Failed`. The
-    /// shell unwinds out of the innermost such call or text, and calls this method again.
+    /// In two cases, the shell must unwind before the trap runs. One is a failure inside a function or builtin that was
+    /// called with redirections. The other is a failure in evaluated text, such as that of `eval`, while no function is
+    /// running. This method then returns `Unwind::Failed`, and is called again once the shell has left the innermost
+    /// such call or text.
     pub(crate) fn exit_after_failure(&mut self, status: i32) -> Unwind {
         if !self.traps.has(EXIT) || self.is_in_trap(EXIT) {
             return Unwind::Exit(status);

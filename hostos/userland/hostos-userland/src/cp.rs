@@ -1,6 +1,6 @@
-//! Works around two bugs in uutils' `cp --parents`. First, it gives new parent directories the default mode instead of
-//! the source's mode. Second, if the source is a directory with an absolute path, it copies that directory onto itself.
-//! All other command lines go to uutils unchanged.
+//! Works around two bugs in uutils' `cp --parents`. First, uutils gives new parent directories the default mode instead
+//! of the source's mode. Second, if the source is a directory with an absolute path, uutils copies that directory onto
+//! itself. Command lines without `--parents` go to uutils unchanged.
 
 use std::ffi::OsString;
 use std::fs::DirBuilder;

@@ -68,7 +68,8 @@ fn corrected(args: &[&str]) -> (Vec<String>, Ages) {
     (words, ages)
 }
 
-/// Rewrites a test so that minutes are rounded up: a file that is 90 seconds old matches `2`, `+1` and `-2`.
+/// Rewrites an age test such as `-mmin` so that ages are rounded up to whole minutes. A file that is 90 seconds old
+/// then matches the operands `2`, `+1` and `-2`.
 fn rounded_up(test: &str, minutes: &str) -> Vec<String> {
     let sign = if minutes.starts_with('+') { "+" } else { "" };
     match minutes.parse::<u64>() {

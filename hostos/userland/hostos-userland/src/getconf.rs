@@ -1,4 +1,5 @@
-//! `getconf`. It does not define `GNU_LIBC_VERSION`, because installers would then choose a build that needs glibc.
+//! `getconf`. It leaves `GNU_LIBC_VERSION` undefined, because installers that found a value would choose a build that
+//! needs glibc.
 
 use std::ffi::OsString;
 use std::io;

@@ -1,5 +1,5 @@
-//! Makes `ln -v` print the same output as GNU's, with `=>` for a hard link and the backup first. uutils creates the
-//! links, and handles every command line that is invalid or lacks `-v`.
+//! Makes `ln -v` print the same output as GNU's, which shows a hard link with `=>` and names any backup file first.
+//! uutils creates the links, and handles every command line that is invalid or lacks `-v`.
 
 use std::collections::BTreeSet;
 use std::error::Error;

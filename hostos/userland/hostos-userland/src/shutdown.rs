@@ -84,7 +84,8 @@ fn execute(words: &[&str]) -> bool {
         .is_ok_and(|status| status.success())
 }
 
-/// Returns the seconds until `time`.
+/// Returns the seconds until `time`, which is `now`, `HH:MM` or a number of minutes. Returns `None` if `time` is
+/// invalid.
 fn delay(time: &str, now: &Zoned) -> Option<u64> {
     let Some((hour, minute)) = time.split_once(':') else {
         return if time == "now" {

@@ -52,8 +52,8 @@ pub(crate) fn compile(node: &Node, groups: usize, options: Options) -> Result<Pr
 }
 
 impl Program {
-    /// Compiles a node. `work` counts the nodes compiled so far, and is limited to bound the compile time. Limiting the
-    /// number of instructions would not suffice, because repeating a node takes time even if the node produces no
+    /// Compiles a node. `work` counts the nodes compiled so far, and a limit on it bounds the compile time. Limiting
+    /// the number of instructions would not suffice, because repeating a node takes time even if the node produces no
     /// instructions.
     fn add(&mut self, node: &Node, work: &mut usize) -> Result<(), PatternError> {
         *work += 1;

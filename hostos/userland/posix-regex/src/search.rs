@@ -32,7 +32,8 @@ pub(crate) struct Scratch {
     pub(crate) best: Vec<usize>,
     slots: Vec<usize>,
     pending: Vec<Pending>,
-    /// One bit for each choice at each position from `base` on.
+    /// A bitmap of the branches that have been tried. It has one bit for each `choice` number at each text position
+    /// from `base` on.
     visited: Vec<u64>,
     base: usize,
     /// The visited states for patterns with back-references, where the outcome of a choice also depends on the

@@ -211,8 +211,8 @@ impl<'a> Place<'a> {
 
 /// Evaluates a subscript, or a value that is assigned to an integer variable.
 ///
-/// A failure is returned as an ordinary error, because `set -e` would ignore an arithmetic error. This matches bash,
-/// which abandons the `-c` text and every sourced file after such an error.
+/// An error is not marked as arithmetic, because the shell would then continue despite `set -e`. Bash does not continue
+/// after an error here either: it abandons the `-c` text and every sourced file.
 fn integer(host: &mut dyn Host, text: &[u8]) -> Result<i64> {
     arithmetic::evaluate(host, text).map_err(|error| Error { is_arithmetic: false, ..error })
 }

@@ -1,7 +1,8 @@
-//! Cursors: the position of a record, as text that a log shipper can store.
+//! A cursor is the position of a record, as text that a log shipper can store.
 //!
-//! The file number and offset order the records of one boot, even if the clock jumps. The boot ID and time are the
-//! fallback when the cursor's file is gone: a diskless machine numbers its files from 1 at every boot.
+//! Records of one boot are ordered by file number and offset, which works even if the clock jumps. A cursor also holds
+//! the boot ID and time, as a fallback when its file is gone. The file number alone is not enough then, because a
+//! diskless machine numbers its files from 1 at every boot.
 
 use std::fmt;
 use std::str::FromStr;

@@ -51,7 +51,7 @@ impl RateLimit {
         true
     }
 
-    /// Returns the next time at which [`RateLimit::expire`] has dropped messages to report.
+    /// Returns when the next interval in which messages were dropped ends. [`RateLimit::expire`] can then report them.
     pub(crate) fn next_report(&self) -> Option<Moment> {
         self.windows.values().filter(|window| window.dropped > 0).map(|window| window.ends).min()
     }

@@ -9,8 +9,8 @@ use units_core::Options;
 
 use super::rate_limit::Rate;
 
-/// The default size limit of an in-memory journal. It is also a lower bound on disk: a small or full disk never reduces
-/// the journal's limit below this value. A configured maximum may be lower.
+/// The default size limit of an in-memory journal. A small or full disk never reduces a journal's limit below this
+/// value either, although the configuration may set a lower limit.
 const SMALL: u64 = 64 << 20;
 
 /// The settings from `journald.conf` and its drop-ins.

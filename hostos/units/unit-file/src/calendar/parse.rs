@@ -139,7 +139,7 @@ impl Reader<'_> {
         Ok(())
     }
 
-    /// Parses a date separator: `-`, or `~`, which counts days from the end of the month.
+    /// Parses a date separator, `-` or `~`. Returns true for `~`, which counts days from the end of the month.
     fn dash(&mut self) -> Result<bool, Reason> {
         let from_end = self.rest.starts_with('~');
         self.rest = self.rest.strip_prefix(['-', '~']).ok_or("a date is written with `-`")?;
@@ -329,8 +329,8 @@ const fn with_century(year: i64) -> i64 {
 }
 
 impl Part {
-    /// Lowers the end of a range to the last value that the repetition reaches. A range that has only one value becomes
-    /// that single value.
+    /// Lowers the end of a range to the last value that its repetition reaches, so `1..10/4` becomes `1..9/4`. A range
+    /// that has only one value becomes that single value.
     fn shorten(&mut self) {
         let Some(stop) = self.stop else { return };
         let stop = if stop > self.start && self.repeat > 0 {

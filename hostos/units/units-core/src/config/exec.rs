@@ -206,7 +206,8 @@ fn kept(text: &str) -> Option<bool> {
 }
 
 impl ExecConfig {
-    /// Each kind of directory, with its base and the environment variable that lists it.
+    /// Returns the unit's runtime, state, cache, logs and configuration directories. Each kind comes with its base
+    /// directory and the environment variable that lists it, such as `STATE_DIRECTORY`.
     pub fn directories<'a>(&'a self, options: &'a Options) -> [(&'a Directories, &'a Path, &'static str); 5] {
         [
             (&self.runtime, &options.runtime_dir, "RUNTIME_DIRECTORY"),

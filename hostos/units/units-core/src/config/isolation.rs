@@ -22,7 +22,8 @@ directives! {
     "IPCNamespacePath" => pub ipc_namespace: Option<PathBuf> = section.text(key).map(PathBuf::from);
     "NoExecPaths" => pub(crate) no_exec: Vec<(String, bool)> = paths(section, [key]);
     "ExecPaths" => pub(crate) exec: Vec<(String, bool)> = paths(section, [key]);
-    /// The directories that are exempt from the read-only rule of a `Protect…=` key, because other keys control them.
+    /// The directories that a `Protect…=` key does not make read-only, because other keys control them. For example,
+    /// `ProtectSystem=strict` exempts `/dev`, `/proc` and `/sys`.
     "" => pub(crate) exempt: Vec<&'static str> = exempt(section);
     /// The destinations of binds with the option `norbind`.
     "" => pub(crate) shallow_binds: Vec<String> = shallow_binds(section);

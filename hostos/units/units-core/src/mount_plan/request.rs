@@ -28,8 +28,8 @@ pub(super) struct Mount {
     pub(super) read_only: bool,
     pub(super) optional_source: bool,
     pub(super) if_missing: IfMissing,
-    /// The names of the entries to recreate in the newly mounted filesystem. They are taken from the host's directory
-    /// at the same path.
+    /// The names of the entries to copy from the host's directory at `path` into the newly mounted filesystem, such as
+    /// the devices of a private `/dev`.
     pub(super) copies: &'static [&'static str],
 }
 

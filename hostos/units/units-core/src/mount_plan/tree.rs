@@ -93,8 +93,8 @@ impl<'a> Tree<'a> {
         self.steps.iter().any(hides)
     }
 
-    /// Returns whether `path` exists on the host but is left out of the unit's `RootDirectory=`. The caller must
-    /// already know that `path` is missing from this tree. The unit cannot see such a path, so the path needs no rule.
+    /// For a `path` that is missing from this tree, returns whether it exists on the host and is merely left out of the
+    /// unit's `RootDirectory=`. The unit cannot see such a path, so there is no need to restrict it.
     pub(super) fn leaves_out(&self, host: &Tree<'_>, path: &Path) -> Result<bool, String> {
         Ok(self.root != host.root && host.node(&host.resolve(path)?)?.is_some())
     }

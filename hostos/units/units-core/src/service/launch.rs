@@ -152,7 +152,7 @@ impl<H: Host> Units<H> {
         })
     }
 
-    /// Returns the slices above a service that have limits, outermost first.
+    /// Returns the name and limits of each slice that encloses a service, outermost first. Omits slices without limits.
     fn slice_limits(&mut self, id: UnitId) -> Vec<(String, Vec<Setting>)> {
         let slices = slices_above(self.service(id).config.resources.slice());
         let limits = |name: String| {

@@ -23,7 +23,7 @@ enum Current {
     File(Reader),
 }
 
-/// Reads a record. Also returns its terminator if that differs from `known`.
+/// Reads a record. Also returns the text that terminated it, if that differs from `known`, the current value of `RT`.
 fn read(
     reader: &mut Reader,
     terminator: &Terminator,

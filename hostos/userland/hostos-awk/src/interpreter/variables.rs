@@ -163,7 +163,8 @@ impl<'a> Interpreter<'a> {
         }
     }
 
-    /// Updates the separators. Whichever of `FS`, `FPAT` and `FIELDWIDTHS` was assigned last applies.
+    /// Updates the record and field separators from the special variables. Fields are split according to whichever of
+    /// `FS`, `FPAT` and `FIELDWIDTHS` was assigned last.
     fn read_separators(&mut self) -> Result<()> {
         let separator = self.special_text(Special::Rs);
         self.terminator = match separator[..] {

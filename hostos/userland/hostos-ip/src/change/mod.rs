@@ -74,7 +74,8 @@ impl<'a> Words<'a> {
         self.read(key, |word| word.parse().ok())
     }
 
-    /// Parses a number, or a name from a list such as `main=254 local=255`.
+    /// Parses the word after `key` as a number. The word may also be one of `names`, a list such as `main=254
+    /// local=255`.
     fn number<T: FromStr>(&mut self, key: &str, names: &'static str) -> Result<T, IpError> {
         self.read(key, |word| {
             let named = names.split(' ').filter_map(|it| it.split_once('=')).find(|(name, _)| *name == word);

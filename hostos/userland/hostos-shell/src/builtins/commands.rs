@@ -11,7 +11,8 @@ use crate::flow::Outcome;
 use crate::lookup::{KnownProgram, STANDARD_PATH, files_in, program_in};
 use crate::shell::Shell;
 
-/// One meaning of a command name, as `type -t`, `command -v` and `type` describe it.
+/// One thing that a command name can refer to, such as a function or a program. The fields describe it as `type -t`,
+/// `command -v` and `type` do.
 struct Meaning {
     kind: &'static str,
     short: Bytes,

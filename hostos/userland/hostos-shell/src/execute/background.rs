@@ -39,9 +39,9 @@ impl Shell {
         Ok(0)
     }
 
-    /// Returns whether a background command's standard input should be `/dev/null`. This is the case without job
-    /// control, unless an enclosing command has redirected the input. The background command could otherwise consume
-    /// the shell's input.
+    /// Returns whether a background command's standard input should be `/dev/null`, which keeps the command from
+    /// consuming the shell's input. It should be if job control is off and no enclosing command has redirected the
+    /// input.
     pub(super) fn detaches_input(&self) -> bool {
         !self.is_on(Flag::Monitor) && !self.position.has_redirected_input
     }

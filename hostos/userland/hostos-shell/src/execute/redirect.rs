@@ -17,9 +17,10 @@ use crate::shell::Shell;
 use crate::sys::{self, fd, signal};
 
 impl Shell {
-    /// Applies redirections, and returns a mark with which the caller can undo them. If a redirection fails, undoes the
-    /// earlier redirections. An ordinary error is then reported and gives `None`, while a fatal error or an interrupt
-    /// unwinds.
+    /// Applies redirections, and returns a mark with which the caller can undo them.
+    ///
+    /// If a redirection fails, the earlier ones are undone. An ordinary error is reported, and the result is `None`. A
+    /// fatal error or an interrupt unwinds instead.
     pub(super) fn redirect(&mut self, redirects: &[Redirect], turn: Turn) -> Outcome<Option<usize>> {
         let mark = self.descriptors.mark();
         let Err(unwind) = redirects.iter().try_for_each(|redirect| self.apply(redirect)) else {

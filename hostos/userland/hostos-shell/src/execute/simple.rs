@@ -96,8 +96,9 @@ impl Shell {
         Ok(self.wait_foreground(&[pid], || fields.join(&b' '))[0])
     }
 
-    /// Performs a simple command's assignments. In `A=1 cmd`, the assignments apply only to the command, and its
-    /// redirections must not see them. In that case they are returned as a scope, which the caller adds later.
+    /// Performs a simple command's assignments. Assignments that apply only to the command, as in `A=1 cmd`, are
+    /// instead returned as a scope. The caller adds that scope later, because the command's redirections must not see
+    /// them.
     fn assign(
         &mut self,
         assignments: &[Assignment],

@@ -61,7 +61,7 @@ pub(crate) fn name(event: i32) -> Option<String> {
         .or_else(|| events.iter().find(|(known, _)| *known == event).map(|(_, name)| (*name).to_owned()))
 }
 
-/// Reads `15`, `TERM`, `sigterm` or `EXIT`.
+/// Parses the name or number of a signal or event, such as `15`, `TERM`, `sigterm` or `EXIT`.
 pub(crate) fn parse(word: &[u8]) -> Result<i32, Error> {
     let upper = word.to_ascii_uppercase();
     let bare = upper.strip_prefix(b"SIG").unwrap_or(&upper);

@@ -22,8 +22,8 @@ impl Number {
         Self { digits: value.into(), scale: 0 }
     }
 
-    /// Parses a number. A single digit keeps its value in any base. In a longer number, a digit that is too large
-    /// counts as the base's highest digit.
+    /// Parses a number in `base`. A digit that is too large for the base counts as the base's highest digit, unless it
+    /// is the whole number: `A` alone is always ten.
     pub(super) fn parse(text: &str, base: u32) -> Self {
         let largest = if text.len() == 1 { 35 } else { base - 1 };
         let digits = text.chars().filter_map(|digit| digit.to_digit(36));

@@ -53,8 +53,8 @@ fn pairs(matches: &ArgMatches) -> Option<Vec<(&Path, PathBuf)>> {
     (sources.len() == 1 && named.is_none()).then(|| vec![(sources[0], target.to_owned())])
 }
 
-/// Returns the mount ID and the device of the directory that holds `path`. A rename works only if both are the same for
-/// the source and the target.
+/// Returns the mount ID and the major and minor device numbers of the directory that holds `path`. A rename works only
+/// if all three are the same for the source and the target.
 fn mount_of(path: &Path) -> Option<(u64, u32, u32)> {
     let stat = rustix::fs::statx(CWD, path.parent()?.join("."), AtFlags::empty(), StatxFlags::MNT_ID).ok()?;
     Some((stat.stx_mnt_id, stat.stx_dev_major, stat.stx_dev_minor))

@@ -190,7 +190,7 @@ fn unix(line: &str) -> Option<Row> {
     })
 }
 
-/// Returns the processes that have each socket open. Only root sees other users' processes.
+/// Maps the inode of each socket to the processes that have the socket open. Only root sees other users' processes.
 fn owners() -> HashMap<u64, Vec<String>> {
     let mut owners: HashMap<u64, Vec<String>> = HashMap::new();
     for process in fs::read_dir("/proc").into_iter().flatten().flatten() {

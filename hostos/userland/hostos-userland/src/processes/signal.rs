@@ -254,7 +254,8 @@ fn take_signal(args: &mut Vec<OsString>) {
     }
 }
 
-/// Parses a signal name or number. Signal 0 only checks whether a signal could be sent.
+/// Parses a signal name or number. Returns `None` for an unknown signal, and `Some(None)` for signal 0, which only
+/// checks whether a signal could be sent.
 #[expect(clippy::option_option, reason = "no such signal, and no signal at all, are different answers")]
 fn parse_signal(text: &str) -> Option<Option<Signal>> {
     if let Ok(number) = text.parse::<i32>() {

@@ -10,7 +10,8 @@ use super::options::Format;
 const NAME_FIELD: usize = 100;
 const PREFIX_FIELD: usize = 155;
 
-/// Encodes a header with these names, preceded by the pax `records` and any long-name blocks.
+/// Encodes a member's header with its `name` and `link` target. The pax `records` and any long-name blocks come before
+/// the header.
 pub(super) fn encode(
     format: Format,
     header: &mut Header,

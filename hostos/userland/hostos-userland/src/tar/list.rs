@@ -14,7 +14,7 @@ pub(super) fn run(call: &Tar) -> io::Result<u8> {
 
 pub(super) struct Listing {
     out: Box<dyn Write>,
-    /// The verbosity: no output, names only, or details.
+    /// The verbosity: 0 for no output, 1 for names only, and more for details.
     level: u8,
     numeric_owner: bool,
     /// The combined width of the owner and size columns, which never shrinks.

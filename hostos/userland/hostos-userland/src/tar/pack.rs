@@ -233,8 +233,8 @@ impl Packer<'_> {
     }
 }
 
-/// Returns the name and ID of the user or group to store in the archive. `requested` is the value of `--owner` or
-/// `--group`. If it is `None`, the result comes from `own`, the file's user or group ID.
+/// Returns the name and ID of the user or group to store in the archive. They come from `requested`, the value of
+/// `--owner` or `--group`, or else from `own`, the file's user or group ID.
 fn account<'a>(ids: &'a Ids, requested: Option<&'a str>, own: u32) -> io::Result<(&'a str, u32)> {
     let by_number = |id| (ids.name(id).unwrap_or_default(), id);
     let Some(text) = requested else { return Ok(by_number(own)) };

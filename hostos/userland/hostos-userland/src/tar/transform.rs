@@ -4,8 +4,8 @@ use std::io;
 
 use posix_regex::{Encoding, Options, Regex, Syntax};
 
-/// The kind of name being transformed. Each discriminant is a flag letter of the `s` command. That flag exempts this
-/// kind of name from the transformation.
+/// The kind of name being transformed. Each discriminant is the flag of the `s` command that exempts this kind of name.
+/// For example, `s/a/b/S` leaves the targets of symbolic links unchanged.
 #[derive(Clone, Copy)]
 #[repr(u8)]
 pub(super) enum Subject {

@@ -61,7 +61,7 @@ fn power(base: i64, exponent: i64) -> Outcome {
     }
 }
 
-/// Reads `10`, `012`, `0xa` or `16#a`.
+/// Parses an integer constant such as `10`, `012`, `0xa` or `16#a`.
 pub(super) fn constant(text: &[u8]) -> Outcome {
     let (base, digits) = match (text, crate::text::split_once(text, b'#')) {
         ([b'0', ..], Some(_)) | (_, Some((_, []))) => return Err("invalid number"),

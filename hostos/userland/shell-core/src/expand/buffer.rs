@@ -94,8 +94,8 @@ impl<'a> Field<'a> {
         pattern
     }
 
-    /// Converts the field to a regular expression. Nothing is escaped inside brackets, where a backslash is an ordinary
-    /// character.
+    /// Converts the field to a regular expression by escaping its quoted special characters. Nothing is escaped inside
+    /// brackets, where a backslash is an ordinary character.
     pub(super) fn regex(self) -> Bytes {
         let mut regex = Bytes::new();
         let mut at = 0;

@@ -86,12 +86,12 @@ impl Expander<'_> {
         Ok(())
     }
 
-    /// Returns a special separator for joining array keys or variable names. Bash normally joins them like array
-    /// elements, and the result is then `None`. There are two exceptions:
+    /// Returns the separator with which to join array keys (`${!a[@]}`) or variable names (`${!prefix@}`) into one
+    /// string. Returns `None` in the usual case, where bash treats them like array elements. There are two exceptions:
     ///
-    /// - With an empty `IFS`, the `*` form gives a single field even without quotes.
-    /// - Where the result is a single string, as in an assignment, the `@` form is joined like the `*` form. This does
-    ///   not apply to unquoted keys, or if `IFS` is empty.
+    /// - If `IFS` is empty, the `*` form gives a single field even without quotes.
+    /// - If `IFS` is not empty and the result is a single string, as in an assignment, the `@` form is joined like the
+    ///   `*` form. This does not apply to unquoted keys.
     fn glue(&self, operator: &Operator, place: &Place<'_>, mark: Mark) -> Option<Bytes> {
         let is_keys = match operator {
             Operator::Keys => true,

@@ -11,7 +11,7 @@ pub(super) fn fields(state: &State, buffer: &Buffer) -> Vec<Range<usize>> {
 }
 
 /// Splits a line for `read` into at most `max_fields` fields, the last of which takes the rest. `escaped` lists the
-/// bytes that cannot be separators.
+/// offsets of the bytes that were escaped, and therefore cannot be separators.
 pub fn split_line(state: &State, line: &[u8], escaped: &[usize], max_fields: usize) -> Vec<Bytes> {
     let mut buffer = Buffer::new(Purpose::Fields);
     buffer.push(line, Mark::Expanded);

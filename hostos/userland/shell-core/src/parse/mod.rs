@@ -134,7 +134,7 @@ pub(crate) fn word(text: &[u8]) -> Result<Word> {
     whole(text, |parser| parser.word_until(word::End::Input))
 }
 
-/// Parses an array subscript as one word, in which `<(` is a comparison.
+/// Parses an array subscript as one word. In a subscript, `<(` is a comparison, not a process substitution.
 pub(crate) fn subscript(text: &[u8]) -> Result<Word> {
     whole(text, |parser| parser.word_until(word::End::OneOf(b"")))
 }
@@ -163,7 +163,7 @@ impl Input for WithAliases<'_> {
     }
 }
 
-/// Parses `(a b [k]=c)`.
+/// Parses an array literal such as `(a b [k]=c)`.
 pub(crate) fn array(text: &[u8]) -> Result<Vec<Element>> {
     whole(text, |parser| parser.array())
 }

@@ -106,8 +106,8 @@ impl Parser<'_> {
         Ok(())
     }
 
-    /// Parses parenthesised commands inside a word, as in `$(…)`. If the enclosing line has pending here-documents,
-    /// their text does not begin at a line break inside the parentheses.
+    /// Parses parenthesised commands inside a word, as in `$(…)`. Here-documents that the enclosing line has started
+    /// stay pending, so a line break inside the parentheses does not begin their text.
     pub(super) fn substitution(&mut self) -> Result<List> {
         self.expect("(")?;
         let outer_documents = std::mem::take(&mut self.documents);

@@ -54,7 +54,8 @@ fn compare(selects: fn(&str) -> bool) {
     }
 }
 
-/// Returns the differences between two lines, in the format of `differences.txt`.
+/// Compares systemd's line of results for a pair of sandbox keys with ours. Returns the differences in the format of
+/// `differences.txt`.
 fn differences(theirs: &str, ours: &str) -> Vec<String> {
     let pair = theirs.split(' ').take(2).collect::<Vec<_>>().join(" ");
     let mut found = Vec::new();
