@@ -87,7 +87,8 @@ pub struct Config {
     pub firewall: bool,
     /// Whether the engine manages IPv6 firewall rules.
     pub firewall6: bool,
-    /// Whether a relay serves the clients that the firewall cannot redirect.
+    /// Whether the engine proxies the connections to published ports that the firewall cannot redirect
+    /// (`--userland-proxy`).
     pub relay: bool,
     pub mtu: u32,
     pub dns: Vec<String>,

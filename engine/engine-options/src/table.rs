@@ -22,7 +22,8 @@ pub enum Support {
     Works,
     /// The option is accepted but has no effect. The reason is logged.
     Idle(&'static str),
-    /// The option is accepted only with the value that matches engined's fixed behaviour.
+    /// The option is accepted only with the value that matches engined's fixed behaviour. The fields are that value,
+    /// and the explanation that is shown for any other value.
     Only(&'static str, &'static str),
     Refused(&'static str),
 }

@@ -35,7 +35,8 @@ impl Channel {
         self.socket.write_all(&wire::message(Kind::Request, &payload)).await
     }
 
-    /// Reads the next reply. No stream message can precede a reply.
+    /// Reads the shim's next message, which must be a reply. Any other kind of message, such as program output, is an
+    /// error.
     pub(crate) async fn reply(&mut self) -> io::Result<Reply> {
         let (kind, payload) = read_message(&mut self.socket).await?;
         if kind != Kind::Reply {

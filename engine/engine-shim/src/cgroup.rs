@@ -59,7 +59,7 @@ pub(crate) fn hierarchy_root<'a>(dir: &'a Path, path: &str) -> Option<&'a Path> 
     dir.ancestors().nth(depth)
 }
 
-/// Returns the directory in the unified hierarchy that the text of `/proc/PID/cgroup` names.
+/// Returns a process's cgroup v2 directory. `listing` is the text of that process's `/proc/PID/cgroup`.
 fn listed_directory(cgroup: &Cgroup, listing: &str) -> Option<PathBuf> {
     let path = listing.lines().find_map(|line| line.strip_prefix("0::/"))?;
     Some(hierarchy_root(cgroup.v2.as_ref()?, &cgroup.path)?.join(path))

@@ -39,7 +39,7 @@ pub(crate) struct Inherited {
     pub socket: OwnedFd,
     pub stdio: Stdio,
     pub joined: Joined,
-    /// The state directory, over which the root is mounted in this namespace.
+    /// The state directory. The child mounts the container's root over it, inside the child's own mount namespace.
     pub mount_point: std::path::PathBuf,
     /// A descriptor of the empty mount namespace. If this field is set, the child is still in the host's mount
     /// namespace, and must not mount anything until it has left.

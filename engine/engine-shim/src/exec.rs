@@ -10,7 +10,8 @@ use crate::rootpath::SafeRoot;
 use crate::spec::{ExecSpec, Namespace, Spec};
 use crate::{cgroup, sys};
 
-/// Starts an exec session. The session's program is running when this returns.
+/// Starts an exec session in the container whose first process has the PID `container`. Once the session's program is
+/// running, returns its PID and the shim's ends of its streams.
 pub(crate) fn start(spec: &Spec, container: i32, exec: &ExecSpec) -> Result<(i32, Ends), Failure> {
     let target = sys::pidfd_open(container).during(|| "finding the container's process".into())?;
     let (ends, stdio) = if exec.process.tty {

@@ -1,6 +1,7 @@
 //! Creates a container's first process from its spec.
 //!
-//! The seccomp filter is loaded last, so a user's profile needs to allow only `capset` and `execve` for the shim.
+//! The seccomp filter is loaded last. Of the system calls with which the shim starts the program, a user's profile
+//! therefore needs to allow only `capset` and `execve`.
 
 use std::os::fd::{AsFd, OwnedFd};
 use std::path::Path;

@@ -86,7 +86,8 @@ pub fn run(args: Vec<OsString>) -> ExitCode {
 }
 
 /// Detaches this process from the engine: closes inherited descriptors, starts a new session, disables dumps and
-/// becomes a subreaper.
+/// becomes a subreaper. Returns the control socket, and the empty mount namespace if the engine passed one. An error
+/// includes the name of the step that failed.
 fn prepare_process(state: &Path) -> Result<(OwnedFd, Option<OwnedFd>), (&'static str, std::io::Error)> {
     sys::close_from(3);
     let control = sys::take_inherited(0).map_err(|e| ("stdin is not a control socket", e))?;

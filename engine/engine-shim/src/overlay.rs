@@ -101,8 +101,9 @@ fn mount_by_numbers(
     mount_the_old_way(&old_options(&lower, &name(&upper), &name(&work), volatile), mount_point)
 }
 
-/// Mounts the overlay with `mount(2)` and detaches it at once. `mount_point` must be a real path, because a name in
-/// `/proc/self/fd` still refers to the directory beneath the mount.
+/// Mounts the overlay on `mount_point` with `mount(2)`, and returns a detached copy after unmounting the original.
+/// `mount_point` must be a real path: a name in `/proc/self/fd` would still refer to the directory beneath the mount,
+/// so the wrong mount would be copied.
 fn mount_the_old_way(options: &str, mount_point: &Path) -> io::Result<OwnedFd> {
     let data = sys::c_string(options)?;
     if data.count_bytes() >= 4096 {

@@ -104,8 +104,8 @@ pub(crate) enum Then {
 
 /// Drops all privileges that the program must not have, and switches to the container's user.
 ///
-/// `prepare` runs with the user's permissions but before the seccomp filter is loaded, so a profile needs to allow only
-/// `capset` and `execve` for the shim.
+/// `prepare` runs with the user's permissions, but before the seccomp filter is loaded. Of the system calls with which
+/// the shim starts the program, a profile therefore needs to allow only `capset` and `execve`.
 pub(crate) fn drop_privileges<T>(
     process: &Process,
     user: &User,

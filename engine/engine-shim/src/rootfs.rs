@@ -31,7 +31,8 @@ pub(crate) struct Terminal {
     pub slave: OwnedFd,
 }
 
-/// The sources of bind mounts, cloned before the tree's propagation changes.
+/// Detached copies of the sources of bind mounts. They are taken before the shim changes the propagation type of the
+/// root mount.
 pub(crate) struct Sources {
     mounts: Vec<Option<OwnedFd>>,
     /// Another container's `/dev/shm`.

@@ -172,8 +172,8 @@ pub const STARTED_FILE: &str = "started.json";
 pub const SPEC_FILE: &str = "spec.json";
 pub const SOCKET_FILE: &str = "shim.sock";
 
-/// Returns the name of a variable in the shim's environment. That variable carries one of the program's secrets, as
-/// `NAME=VALUE`. Secrets are numbered from 0.
+/// Returns the name of the environment variable, such as `SECRET_0`, in which the shim receives one of the program's
+/// secrets. The variable's value is the secret in the form `NAME=VALUE`. Secrets are numbered from 0.
 #[must_use]
 pub fn secret_variable(number: usize) -> String {
     format!("SECRET_{number}")

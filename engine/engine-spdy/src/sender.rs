@@ -20,8 +20,8 @@ pub(crate) const PIECE: usize = 32 * 1024;
 const DATA_FRAMES: usize = 8;
 const CONTROL_FRAMES: usize = 4096;
 const PING_INTERVAL: Duration = Duration::from_secs(10);
-/// How long a client gets to read the last bytes and close. If the server closed first, the client's next ping would
-/// reset the connection.
+/// How long the server waits for a client to read the last bytes and close the connection. If the server closed first,
+/// the client's next ping would reset the connection.
 const LINGER: Duration = Duration::from_secs(300);
 
 #[derive(Clone, Copy, PartialEq, Eq)]

@@ -81,7 +81,8 @@ impl Swarm {
         Self { state_dir, run_dir, lifecycle: Mutex::default(), found: Notify::new(), closed: false.into() }
     }
 
-    /// Prepares the path at which the engine must serve its API to the agent.
+    /// Returns the path of the socket on which the engine must serve its API to the swarm agent, and creates the
+    /// socket's directory.
     ///
     /// # Errors
     /// Fails if the directory cannot be created.

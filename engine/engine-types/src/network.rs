@@ -25,7 +25,8 @@ pub struct Endpoint {
     pub host_interface: String,
     /// The interface in the container, `eth0`.
     pub interface: String,
-    /// Kernel settings of the interface below /proc/sys, with `IFNAME` for its name.
+    /// The interface's sysctls, as pairs of a path below `/proc/sys` and a value. In a path, `IFNAME` stands for the
+    /// interface's name, as in `net/ipv4/conf/IFNAME/forwarding`.
     pub sysctls: Vec<(String, String)>,
 }
 
@@ -100,7 +101,7 @@ pub struct Link {
     pub port: u16,
 }
 
-/// The firewall openings of one container.
+/// The published ports and links that the firewall allows for one container.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Openings {
     pub ports: Vec<PublishedPort>,

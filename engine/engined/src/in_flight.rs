@@ -10,7 +10,7 @@ use crate::api::Api;
 /// The API, with a count of its requests.
 pub(crate) struct InFlight {
     api: Arc<Api>,
-    /// The channel whose receivers count the requests. Each request holds one receiver.
+    /// A channel that serves only as a counter. Each request in flight holds one of its receivers.
     requests: watch::Sender<()>,
 }
 

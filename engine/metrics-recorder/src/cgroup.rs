@@ -15,7 +15,8 @@ static ROOT: LazyLock<Cgroup> = LazyLock::new(|| Cgroup::root(Path::new("/sys/fs
 #[derive(Clone)]
 pub(crate) struct Cgroup {
     mount: PathBuf,
-    /// The name of the hierarchy that tracks processes, below the cgroup mount. Empty with pure cgroup v2.
+    /// The subdirectory of the cgroup mount that holds the hierarchy used to track processes. It is empty on a host
+    /// with only cgroup v2.
     main: &'static str,
     path: PathBuf,
 }

@@ -1,4 +1,5 @@
-//! Formats a sample in Prometheus' text format, with metric names of the form `rmachine_KIND_FIGURE`.
+//! Formats a sample in Prometheus' text format. Each metric name includes the kind of object that was measured, as in
+//! `rmachine_machine_memory_bytes`.
 
 use metrics_api::Kind;
 

@@ -28,7 +28,7 @@ pub struct MemberSetup {
     pub registry: Registry,
     /// The URL of this machine's fleet API.
     pub api: String,
-    /// This machine's identity towards other members.
+    /// The TLS configuration with which this machine authenticates to other members.
     pub tls: Option<Tls>,
     /// A dialer that takes a machine id as the host name and connects to that machine's engine. Only managers have a
     /// dialer.

@@ -138,7 +138,8 @@ fn device_lines(path: &Path) -> Vec<DeviceValue> {
     text(path).lines().filter_map(line).collect()
 }
 
-/// Parses lines such as `8:0 rbytes=1 wbytes=2 rios=3 wios=4 dbytes=0 dios=0`.
+/// Parses lines such as `8:0 rbytes=1 wbytes=2 rios=3 wios=4 dbytes=0 dios=0`. Returns two lists: the bytes that each
+/// device has read and written, and its numbers of read and write operations.
 fn io_v2(text: &str) -> (Vec<DeviceValue>, Vec<DeviceValue>) {
     let mut bytes = Vec::new();
     let mut operations = Vec::new();

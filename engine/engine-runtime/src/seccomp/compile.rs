@@ -18,8 +18,9 @@ pub(super) fn compile(tables: &[Table]) -> Vec<Instruction> {
     program
 }
 
-/// Emits a binary search on the call number, followed by one copy of each verdict. When a filter is loaded, the kernel
-/// runs it once for every call number. The binary search keeps each run short, and so speeds up a container's start.
+/// Emits one architecture's part of the filter: a binary search on the call number, followed by one copy of each
+/// verdict. The search speeds up a container's start, because the kernel evaluates a newly loaded filter once for every
+/// call number.
 fn section(table: &Table) -> Vec<Instruction> {
     const ALLOWED: usize = 0;
     const REFUSED: usize = 1;
@@ -57,7 +58,9 @@ struct Run {
     verdict: usize,
 }
 
-/// Appends one comparison for each boundary between `runs`. The verdicts will begin at index `verdicts` of `out`.
+/// Appends a binary search that finds the run containing the call number, and jumps to that run's verdict. The search
+/// has one comparison for each boundary between `runs`. `verdicts` is the index in `out` at which the caller will
+/// append the verdicts.
 fn search(runs: &[Run], verdicts: usize, out: &mut Vec<Instruction>) {
     if runs.len() < 2 {
         return;

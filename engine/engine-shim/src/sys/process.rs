@@ -79,7 +79,7 @@ pub fn pidfd_open(pid: i32) -> io::Result<OwnedFd> {
     Ok(rustix::process::pidfd_open(positive_pid(pid)?, PidfdFlags::empty())?)
 }
 
-/// Converts the ID of a single process. Zero and negative numbers are invalid.
+/// Converts a number to a `Pid` that names a single process. Zero and negative numbers fail with `EINVAL`.
 pub(super) fn positive_pid(pid: i32) -> Result<Pid, Errno> {
     Pid::from_raw(pid.max(0)).ok_or(Errno::INVAL)
 }

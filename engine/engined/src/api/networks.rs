@@ -125,9 +125,10 @@ pub(super) async fn inspect(d: &Arc<Daemon>, call: &mut Call<'_>, name: &str) ->
     call.ok_json(&shown(d, &local?, true, call)).await
 }
 
-/// Returns whether `name` is the exact name or ID of a local network, or false if `scope` is `swarm`. This decides the
-/// order of a lookup: an exact local match comes first, then a swarm network, and then a local network whose ID starts
-/// with `name`.
+/// Returns whether `name` is the exact name or ID of a local network. The result is always false if `scope` is `swarm`.
+///
+/// Lookups use this to try networks in order: first an exact local match, then a swarm network, and last a local
+/// network whose ID starts with `name`.
 fn is_named_local(d: &Daemon, name: &str, scope: &str) -> bool {
     scope != "swarm" && d.network(name).is_ok_and(|it| !it.is_swarm() && (it.name == name || it.id == name))
 }

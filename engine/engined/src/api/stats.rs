@@ -156,7 +156,8 @@ fn system_cpu() -> u64 {
     ticks * 10_000_000
 }
 
-/// The interfaces of a process's network, without loopback.
+/// Returns the traffic counters of each interface in a process's network namespace, by interface name. The loopback
+/// interface is left out.
 fn interfaces(pid: i32) -> BTreeMap<String, Value> {
     let text = std::fs::read_to_string(format!("/proc/{pid}/net/dev")).unwrap_or_default();
     let mut found = BTreeMap::new();

@@ -162,7 +162,9 @@ impl Attaching {
     }
 }
 
-/// Waits for the program to start, and buffers a limited amount of the client's input in the meantime.
+/// Waits for the program to start, and buffers a limited amount of the client's input in the meantime. Returns the
+/// program's stream and the buffered input. Returns `None` if no stream will arrive, or if a client without input
+/// disconnects first.
 async fn wait_for_program(
     mut coming: tokio::sync::oneshot::Receiver<SessionStream>,
     raw: &mut Raw,

@@ -14,8 +14,8 @@ const LOCAL_MACHINE: &str = "provider=qemu";
 const SYSTEM: &[&str] =
     &["/boot", "/dev", "/etc", "/home/core", "/lib", "/proc", "/run", "/sys", "/usr", "/var"];
 
-/// Returns a warning for each bind mount of an unshared path. `host` is the request's Host header, which has a port
-/// only for TCP clients.
+/// Returns a warning for each bind mount whose source is not shared with this machine. `host` is the request's Host
+/// header. It is used to recognise TCP clients, because only their header includes a port.
 pub(super) fn warnings(daemon: &Daemon, host: &str, mounts: &[Mounted]) -> Vec<String> {
     if !daemon.config().labels.iter().any(|label| label == LOCAL_MACHINE) {
         return Vec::new();

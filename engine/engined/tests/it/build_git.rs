@@ -11,7 +11,7 @@ git init -q -b main app; ln -s app/.git app.git; cd app; mkdir sub; git config u
 printf 'FROM scratch\nCOPY . /\n' | tee Dockerfile >sub/Dockerfile; echo 1 >version; echo sub >sub/version
 git add .; git commit -qm 1; git tag v1; echo 2 >version; git commit -qam 2";
 
-/// A server in the engine's network.
+/// A server process that runs in the engine's network namespace, and is stopped on drop.
 pub(crate) struct Server {
     child: std::process::Child,
 }

@@ -30,7 +30,8 @@ impl Workstation {
         Workstation::launch(program, &[], |_| Vec::new())
     }
 
-    /// Starts an engine after `prepare` has filled its directory and returned its flags.
+    /// Calls `prepare` to fill the engine's directory, and then starts the engine with the flags that `prepare`
+    /// returns.
     pub(crate) fn start_with(
         programs: &[&str],
         prepare: impl FnOnce(&Path) -> Vec<String>,

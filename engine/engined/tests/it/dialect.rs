@@ -15,7 +15,8 @@ use serde_json::{Value, json};
 use crate::current_client::Workstation;
 use crate::wire;
 
-/// Creates the context `c`, and beside it a named context and a secret.
+/// A script that creates the build context `c`. Beside that directory, it creates the named context `extra` and the
+/// file `secret`.
 const CONTEXT: &str = r"
 umask 022; mkdir -p c/tree/sub/deep c/tree/private c/tree/empty extra out; printf hunter2 >secret
 echo e >extra/e; echo hidden >extra/hidden; echo hidden >extra/.dockerignore
@@ -77,7 +78,8 @@ fn recent_flags_do_what_their_reference_says() {
     assert!(compare("dialect-recent", None, std::env::var_os("GOLDEN_ACCEPT").is_some()) >= 5);
 }
 
-/// Builds a corpus and compares the results. Returns the number of cases.
+/// Builds each Dockerfile in the file `corpus`, and compares the results with the recorded ones. If `records` is set,
+/// records the results instead. Returns the number of cases, or `usize::MAX` if the test cannot run here.
 fn compare(corpus: &str, program: Option<&Path>, records: bool) -> usize {
     let Some(bench) = Bench::start(program) else { return usize::MAX };
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden").join(corpus);

@@ -124,7 +124,7 @@ pub(crate) fn run_all(
     steps.map(run).collect()
 }
 
-/// Returns the expected output of each line of a script, in order.
+/// Returns each line of a script paired with its expected output, in order.
 pub(crate) fn wanted(transcript: &Transcript) -> Vec<(String, String)> {
     let expected = read(&golden(transcript.expected));
     let ours = read(&golden(transcript.ours));

@@ -218,7 +218,7 @@ fn check_whole(engine: &Engine, name: &str) {
     }
 }
 
-/// Lists the resources of an engine without containers, after background deletions have finished.
+/// Waits for background deletions to finish, and then lists the engine's resources. The engine must have no containers.
 fn baseline(engine: &Engine) -> BTreeSet<String> {
     let mut all = BTreeSet::new();
     eventually("nothing is being deleted", || {

@@ -1,4 +1,5 @@
-//! Tests disconnecting clients and directory trees that are too deep.
+//! Tests that the engine releases attached clients that disconnect, and that `export` and `cp` report a directory tree
+//! that is too deep.
 
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::Shutdown;

@@ -136,7 +136,7 @@ fn reference_dockerd() -> Option<PathBuf> {
     std::env::var_os("GOLDEN_RECORD").map(Into::into)
 }
 
-/// The engine under test.
+/// Returns the executable of the engine under test, or `None` if a prerequisite is missing.
 fn program() -> Option<PathBuf> {
     if let Err(reason) = engine::needs(&["busybox", "docker-registry", "nsenter", "openssl"]) {
         must_run::skip(&reason);

@@ -57,7 +57,7 @@ struct Served {
     _server: DnsServer,
     /// The inode of the container's network namespace.
     namespace: u64,
-    /// Whether the engine that would report the container's exit is gone.
+    /// Whether the engine that added this container has disconnected, and so will not report the container's exit.
     orphaned: bool,
 }
 
@@ -104,8 +104,8 @@ impl Process {
         }
     }
 
-    /// Waits for `event`. The timeout `limit` applies only if the process is idle or has orphaned containers. After the
-    /// timeout, the caller can then exit, or check whether those containers have exited.
+    /// Waits for `event`, normally without a timeout. If the process is idle or has orphaned containers, the wait ends
+    /// after `limit`, so that the caller can end the process or check whether those containers have exited.
     async fn wait<T>(&self, limit: Duration, event: impl Future<Output = T>) -> Result<T, Elapsed> {
         if self.is_idle() || self.has_orphans() { timeout(limit, event).await } else { Ok(event.await) }
     }

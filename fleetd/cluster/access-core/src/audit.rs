@@ -78,8 +78,8 @@ pub struct Queue {
 }
 
 impl Queue {
-    /// Queues an entry. Returns false if the entry records a denied request from a user who has exceeded the rate
-    /// limit. If the queue is full, the new entry is dropped.
+    /// Queues an entry. Returns false, without queuing it, if the entry records a refusal and its user has had too many
+    /// refusals in the current minute. If the queue has no room, the entry is dropped but the result is still true.
     pub fn push(&mut self, mut entry: Entry) -> bool {
         if entry.time / MINUTE != self.minute {
             self.minute = entry.time / MINUTE;

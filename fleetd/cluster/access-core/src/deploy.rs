@@ -141,8 +141,8 @@ impl Surroundings {
     }
 }
 
-/// Returns whether two names may refer to the same volume. A templated name matches any name with the same prefix. An
-/// empty name means a new volume each time.
+/// Returns whether two names may refer to the same volume. A template such as `data-{{.Task.Slot}}` matches any name
+/// that starts with the text before its `{{`. An empty name matches nothing, because it means a new volume each time.
 fn may_be_same(one: &str, other: &str) -> bool {
     let covers = |template: &str, name: &str| {
         template.split_once("{{").is_some_and(|(start, _)| name.starts_with(start.trim_end()))

@@ -1,6 +1,8 @@
-//! Decides which images the role `deploy` may not replace, because the workloads that run them have access to a host.
+//! Decides which images the role `deploy` may not replace. An image is protected if a workload with access to a host
+//! runs it.
 //!
-//! An image is identified by the last part of its name, because units often take registry and tag from variables.
+//! An image is identified only by the last part of its name, without registry and tag, because units often take those
+//! from variables.
 
 use std::collections::BTreeSet;
 

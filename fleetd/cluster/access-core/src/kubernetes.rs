@@ -1,5 +1,5 @@
-//! Maps the roles to Kubernetes permissions. A role gets `view` everywhere, `edit` in one namespace under the baseline
-//! policy, or full access.
+//! Maps the roles to Kubernetes permissions. A reader gets `view` in all namespaces. A deployer also gets `edit` in one
+//! namespace, which enforces the baseline Pod Security policy. An administrator gets full access.
 
 use serde_json::{Value, json};
 

@@ -53,7 +53,8 @@ pub fn authorized_keys(present: &str, users: &Users, roots: &[String], now: i64)
     text
 }
 
-/// Whether the file has the key of a user whose name is gone from the cluster.
+/// Returns whether `present`, the text of `authorized_keys`, still has the key of a removed user. A user who was
+/// replaced by a new user of the same name does not count.
 pub fn has_removed_user(present: &str, users: &Users) -> bool {
     let is_gone = |line: &str| {
         let is_replaced =

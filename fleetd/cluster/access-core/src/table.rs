@@ -14,7 +14,8 @@ use crate::Role::{self, Admin, Deploy, Read};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Api {
-    /// The cluster's endpoint or one machine's engine, through fleetd. Paths are decoded, and without the version.
+    /// The Docker API that fleetd serves, either for the whole cluster or for one machine's engine. Its paths are
+    /// percent-decoded and have no version prefix.
     Docker,
     /// All other routes on fleetd's port. A path without a leading slash is relative to `/fleet/v1/`.
     Fleet,
@@ -55,8 +56,8 @@ pub struct Row {
     /// Whether the cluster's creator may send these requests, using the keys in the storage path from which the cluster
     /// was created.
     pub is_open_to_creator: bool,
-    /// Whether a worker may send these requests with its machine certificate. If the requests concern a particular
-    /// machine, the flag says whether a worker may send them about a machine other than itself.
+    /// Whether a worker may send these requests with its machine certificate. For requests about a particular machine,
+    /// the flag describes only those about a machine other than the worker.
     pub is_open_to_workers: bool,
     /// The description of the row in the manual.
     pub summary: &'static str,
@@ -197,8 +198,8 @@ impl Row {
     }
 }
 
-/// Checks that a role may send a request. The error names the required role. An administrator always passes this check.
-/// If a route is meant only for machines, its handler rejects the administrator instead.
+/// Checks that a role may send a request. The error names the required role. An administrator always passes, even on a
+/// route that is meant only for machines. The handler of such a route rejects administrators itself.
 pub fn permit(role: Role, api: Api, method: &str, path: &str) -> Result<(), String> {
     if role == Admin {
         return Ok(());

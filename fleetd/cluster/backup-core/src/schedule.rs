@@ -46,7 +46,7 @@ impl Schedule {
         !every.is_zero() && !self.newest.is_some_and(is_recent)
     }
 
-    /// Advances to the present, and returns whether to attempt a backup.
+    /// Updates how long a backup has been overdue, and returns whether to attempt one now.
     pub fn poll(&mut self, every: Duration, now: i64, uptime: Duration) -> bool {
         let is_due = self.is_due(every, now);
         if self.due_since.is_none() {
@@ -57,7 +57,8 @@ impl Schedule {
         (is_due || self.failure.is_some()) && uptime >= self.retry_at
     }
 
-    /// Records the end of an attempt. The delay doubles with each failure.
+    /// Records the outcome of a backup attempt. The delay before the next retry doubles with each failure, up to a
+    /// limit.
     pub fn finish(&mut self, outcome: Result<(), String>, uptime: Duration) {
         match outcome {
             Ok(()) => *self = Self { newest: self.newest, ..Self::default() },

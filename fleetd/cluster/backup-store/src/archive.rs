@@ -12,7 +12,7 @@ use crate::encryption::{self, PrivateKeys};
 const SNAPSHOT: &str = "store.db";
 const AUTHORITY: &str = "ca.pem";
 const KUBERNETES: &str = "store.db.kubernetes";
-/// The size limit in bytes, which is above the store's quota.
+/// The maximum number of decompressed bytes that are read from an archive. It is larger than the store's quota.
 const MAX_SIZE: u64 = 20 << 30;
 
 /// The keys without which the secrets in a snapshot cannot be read.

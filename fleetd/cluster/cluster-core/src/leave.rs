@@ -44,8 +44,9 @@ pub enum Next {
     Erase,
 }
 
-/// Decides the next step of a leaving node. A manager retries while the swarm has a quorum, because the store refuses
-/// the removal until a newly joined successor has caught up.
+/// Decides the next step of a leaving node. If a manager's request to be expelled has failed, the manager retries as
+/// long as the swarm has a quorum and another manager. The failure may be temporary, because the store refuses to
+/// remove the manager until a newly joined successor has caught up.
 #[must_use]
 pub fn next(role: Role, notice: Notice) -> Next {
     match (role, notice) {

@@ -25,8 +25,8 @@ impl Member {
         Self { id, name, peer_urls, is_learner }
     }
 
-    /// Returns whether this member has only a placeholder URL, because another member took over its URL and it has not
-    /// reported a new URL yet.
+    /// Returns whether this member is listed with a placeholder URL. A member gets the placeholder when another member
+    /// takes over its URL, and keeps it until it reports a new URL.
     #[must_use]
     pub fn is_displaced(&self) -> bool {
         self.is_at(&nowhere(self.id))

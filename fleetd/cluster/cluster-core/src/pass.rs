@@ -78,7 +78,7 @@ pub enum Observation {
     Certificate { certified: Role, assigned: Option<Role>, is_stale: bool },
     /// The node has a new certificate, which it does not use yet.
     Issued { changes_role: bool },
-    /// The node's membership in the store. Only a hosted node needs to read its assigned role.
+    /// The node's store member, if it has one, and the node's assigned role. The role is needed only on a hosted node.
     Member { member: Option<Member>, assigned: Option<Role> },
     /// The result of a promotion. The member is now a voter, unless it has been removed from the store.
     Promoted { is_member: bool },

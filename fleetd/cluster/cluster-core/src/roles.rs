@@ -90,8 +90,8 @@ pub fn can_spare(machine: &str, listed: &BTreeMap<String, bool>) -> bool {
     !listed.contains_key(machine) || is_majority(reachable, listed.len() - 1)
 }
 
-/// Returns the reason why `machine` cannot be demoted, given the desired `managers`: a swarm needs at least one
-/// manager.
+/// Returns an error message if `machine` is the only entry of `managers`, the nodes whose desired role is manager.
+/// Demoting it would leave the swarm without a manager.
 #[must_use]
 pub fn objection_to_demotion(machine: &str, managers: &[&str]) -> Option<&'static str> {
     (managers == [machine]).then_some("attempting to demote the last manager of the swarm")

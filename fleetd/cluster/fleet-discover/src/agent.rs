@@ -23,8 +23,8 @@ const IDLE_INTERVAL: Duration = Duration::from_secs(30);
 const EXPIRED: &str =
     "this config has expired, or the clock is wrong; write a new one with `rmachine discovery config`";
 
-/// Makes this machine a cluster member using the settings in `file`, and passes progress messages to `report`. Returns
-/// once no machine or workstation can still need to query this machine.
+/// Makes this machine a cluster member using the settings in `file`, and passes progress messages to `report`. After
+/// joining, it goes on answering surveys for as long as another machine or a workstation may need the answers.
 ///
 /// # Errors
 /// Fails if the settings or this machine's record are unusable, or the port is taken. Everything else is tried again.

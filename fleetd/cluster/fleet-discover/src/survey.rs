@@ -28,7 +28,8 @@ pub const PORT: u16 = 7655;
 const TIMEOUT: Duration = Duration::from_secs(3);
 const MAX_RESPONSE: u64 = 4096;
 const MAX_CONNECTIONS: usize = 128;
-/// The address limit of a survey, which equals the largest range in a discovery list.
+/// The maximum number of addresses that one survey queries. It equals the size of the largest address range that a
+/// discovery list may contain.
 const MAX_ADDRESSES: usize = 4096;
 const REQUEST: &[u8] = b"rmachine discovery 1 request";
 const RESPONSE: &[u8] = b"rmachine discovery 1 response";
@@ -53,8 +54,8 @@ pub async fn machines(settings: &Settings, addresses: &[Ipv4Addr]) -> Vec<Answer
     query_all(addresses, |address| query(&key, (address, PORT).into())).await
 }
 
-/// Returns the addresses at which a member of any cluster answers, each with the fingerprint of the CA that the member
-/// reports. The responses are not authenticated.
+/// Queries fleetd's port at each of `addresses`, to find members of any cluster. Returns the address of each member
+/// that answers, with the fingerprint of the CA that it reports. The responses are not authenticated.
 pub async fn members(addresses: &[Ipv4Addr]) -> Vec<(Ipv4Addr, String)> {
     let authority_of = |address| async move {
         let tls = Tls::new(Trust::Anything, None).ok()?;

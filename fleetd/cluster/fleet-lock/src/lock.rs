@@ -111,7 +111,7 @@ impl Coordinator<'_> {
         self.release(lock, client).await
     }
 
-    /// Releases the locks of a client, by id or name, without waiting for it.
+    /// Releases the locks of the client with this id or name, without waiting for that client to come back.
     pub(crate) async fn unlock(&self, name: &str) -> Result<(), Error> {
         let mut restarts = self.restarts().await?.value;
         restarts.retain(|restart| restart.holder.name == name || restart.holder.client.id == name);

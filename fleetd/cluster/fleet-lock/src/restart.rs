@@ -18,8 +18,8 @@ pub(crate) struct Restart {
     pub(crate) holder: Holder,
     /// The holder's address, if it is a machine of the cluster.
     pub(crate) address: Option<String>,
-    /// Whether this restart begins and ends a drain of the machine. It is false if, for example, an administrator had
-    /// already drained the machine.
+    /// Whether this restart drains the machine, and must therefore end the drain afterwards. It is false if, for
+    /// example, an administrator had already drained the machine.
     pub(crate) drains: bool,
     /// The units that were active on the machine.
     units: Vec<String>,

@@ -30,7 +30,7 @@ const STANDBY_INTERVAL: u64 = 4;
 const LATE: u64 = 5;
 /// The number of ticks without a sign of the holder after which the fittest manager claims the address.
 const VACANT: u64 = 10;
-/// The additional ticks that each lower-ranked manager waits.
+/// The additional ticks that a manager waits before claiming the address, for each candidate that ranks above it.
 const STAGGER: u64 = 2;
 /// The number of confirmations that a manager needs before it may claim a vacant address. A confirmation is a tick in
 /// which the manager hears other hosts, but gets no answer to its probes for the address. Hearing other hosts shows

@@ -33,7 +33,7 @@ pub struct Summary {
     pub address: Ipv4Addr,
     /// The name of the machine that holds the address, if exactly one does.
     pub holder: Option<String>,
-    /// The reason why clients may not reach the address.
+    /// The reason why the address may be unreachable for clients.
     pub problem: Option<String>,
 }
 

@@ -30,7 +30,7 @@ struct Interface {
     address: IpAddr,
     /// Whether the interface is neither loopback nor a bridge of the engine.
     external: bool,
-    /// Whether the interface has a device of its own.
+    /// Whether the interface is backed by a device, such as a network card, rather than being purely virtual.
     physical: bool,
 }
 

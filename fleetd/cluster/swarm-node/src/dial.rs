@@ -15,8 +15,8 @@ use tokio::sync::watch;
 
 use crate::kvd::Ports;
 
-/// The number of endpoints: the node's own member and six others. Six are enough to reach a working member as long as
-/// there is a quorum, because with up to eleven managers, any six include at least one member of every majority.
+/// The number of endpoints: the node's own store member and six other members. With up to eleven managers, any six
+/// include at least one member of every majority. So as long as there is a quorum, at least one endpoint works.
 const SLOTS: u16 = 7;
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 /// The delay after each refused connection, which applies only until a member has been reached for the first time.

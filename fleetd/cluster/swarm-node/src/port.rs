@@ -22,8 +22,8 @@ use crate::kvd::Ports;
 const HELLO_TIMEOUT: Duration = Duration::from_secs(10);
 const LONGEST_HELLO: usize = 64 * 1024;
 
-/// Dispatches an incoming connection. A connection for the store is relayed until it ends. A connection for fleetd is
-/// returned as if nothing had been read from it.
+/// Dispatches an incoming connection. A connection for the store is relayed until it ends, and the result is then
+/// `None`. A connection for fleetd is returned as if nothing had been read from it.
 ///
 /// # Errors
 /// Fails if the client does not speak TLS, or the connection broke.

@@ -91,7 +91,8 @@ impl Record {
         Key::parse(&Key::of(own).open_text(DATA_KEY, &root.data_key)?).context("the data key is damaged")
     }
 
-    /// Returns the CAs of [`Record::roots`]. The list is never empty, and must include the caller's CA `own`.
+    /// Returns the CA, with its private key, of each certificate in [`Record::roots`]. The list is never empty. `own`
+    /// is the CA that the caller holds, and must be one of them.
     ///
     /// # Errors
     /// The CA `own` does not belong to this swarm.
@@ -115,7 +116,8 @@ impl Record {
         self.unlock_key.as_deref().map(open).transpose()
     }
 
-    /// Creates, replaces or drops the unlock key, as the spec says.
+    /// Makes the unlock key match the swarm's autolock setting. With autolock, a new key is created if there is none or
+    /// if `rotate` is set. Without autolock, the key is dropped.
     pub fn update_unlock_key(&mut self, data_key: &Key, rotate: bool) {
         if !self.swarm.spec.encryption_config.auto_lock_managers {
             self.unlock_key = None;

@@ -35,7 +35,8 @@ pub struct Hint {
     pub address: Ipv4Addr,
 }
 
-/// Searches the network on which this host has the address `own`, or else all its networks. Blocks for under a second.
+/// Searches for cluster members on the network in which this host has the address `own`. If `own` is `None`, searches
+/// all of the host's networks. Blocks for under a second.
 pub fn members(own: Option<Ipv4Addr>) -> io::Result<BTreeSet<Hint>> {
     let mut networks = networks()?;
     networks.retain(|network| own.is_none_or(|own| own == network.address));

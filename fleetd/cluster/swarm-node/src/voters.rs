@@ -60,7 +60,7 @@ pub async fn initial_cluster(client: &Client, name: &str, peer: SocketAddr) -> R
     Ok(initial.join(","))
 }
 
-/// Lets a learner vote. Returns whether the node is a member at all.
+/// Promotes a node's store member from learner to voter. Returns false if the node has no member.
 pub async fn promote(client: &Client, id: &str, address: SocketAddr) -> Result<bool> {
     let Some(member) = observe(client, id, address).await? else { return Ok(false) };
     apply(client, members::promote(std::slice::from_ref(&member), member.id)).await.map(|()| true)

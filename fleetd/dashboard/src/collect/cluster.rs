@@ -151,8 +151,9 @@ impl Collector {
     }
 }
 
-/// Reads the machine metadata that was set at run time. A snapshot is not enough, because it merges this metadata into
-/// the machine records. When a machine registers again, its record is replaced, and the merged metadata would be lost.
+/// Reads the machine metadata that was set at run time. The dashboard needs a separate copy, because a registry
+/// snapshot has this metadata only merged into the machine records. It would be lost from there when a machine
+/// registers again and its record is replaced.
 async fn metadata(registry: &Registry) -> Result<Vec<Change>, RegistryError> {
     let pairs = registry.client().get_prefix(registry.keys().settings()).await?.kvs;
     let changes = pairs.iter().filter_map(|pair| match registry.keys().parse(&pair.key)? {

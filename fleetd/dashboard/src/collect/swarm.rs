@@ -54,7 +54,7 @@ struct SwarmInfo {
 }
 
 impl Info {
-    /// Describes the node's error and its warning about a full disk, if there are any.
+    /// Returns the node's swarm error and its full-disk warning as one text, which is empty if the node has neither.
     fn problem(&self) -> String {
         let warnings = self.warnings.iter().flatten().filter(|it| it.starts_with(DISK_FULL));
         let disks = warnings.filter_map(|it| it.strip_prefix("WARNING: "));

@@ -66,7 +66,8 @@ fn range_of(prefix: &Bytes) -> (Bytes, Bytes) {
     (prefix.clone().max(Bytes::from_static(&[0])), prefix_end(prefix))
 }
 
-/// Lists keys up to their next `/`, skipping all deeper keys.
+/// Lists one page of the keys below a prefix, like a directory listing. Deeper keys are collapsed into their parent.
+/// For example, below `a/`, the keys `a/b/1` and `a/b/2` give the single entry `a/b/`.
 pub(super) async fn list(store: &Client, uri: &Uri) -> Result<Reply> {
     let prefix = bytes_parameter(uri, "prefix")?;
     let (first, range_end) = range_of(&prefix);

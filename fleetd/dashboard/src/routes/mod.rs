@@ -1,13 +1,15 @@
 //! The routes that the page requests. They are not a public API.
 //!
-//! | path | what |
+//! | path | purpose |
 //! | --- | --- |
-//! | `api/rows` | all rows and then their changes, one JSON object a line |
-//! | `api/alive` | a hidden tab keeps the server from ending |
-//! | `api/console/MACHINE` | a machine's console as it grows |
-//! | `api/machine/MACHINE/start`, `resume` | brings a machine of the workstation back |
-//! | `api/engine/MACHINE/...`, `/fleet/v1/...` | the calls of those APIs that `relay` lists |
-//! | `api/keys`, `api/key`, `api/watch` | the store: a prefix, a key with its revisions, changes |
+//! | `api/rows` | streams all rows and then their changes, as one JSON object per line |
+//! | `api/alive` | lets a hidden browser tab keep the server from exiting as idle |
+//! | `api/console/MACHINE` | streams a machine's console output |
+//! | `api/machine/MACHINE/start`, `resume` | starts or resumes one of the workstation's machines |
+//! | `api/engine/MACHINE/...`, `/fleet/v1/...` | forwards the engine and fleet calls that `relay` allows |
+//! | `api/keys` | lists the store's keys below a prefix |
+//! | `api/key` | accesses one key of the store and its revisions |
+//! | `api/watch` | reports changes to the store's keys |
 
 mod keys;
 mod relay;
@@ -51,11 +53,11 @@ impl Access {
     }
 }
 
-/// The running pipeline. It stops when it is dropped.
+/// The running tasks that collect observations and turn them into boards. They stop when this value is dropped.
 pub(crate) struct Dashboard {
     topology: watch::Receiver<Topology>,
     board: watch::Receiver<Arc<Board>>,
-    /// Notified for as long as a page is open.
+    /// Notified at each request and at each update sent to a browser, which shows that a page is still open.
     activity: Arc<Notify>,
     workstation: Option<Arc<dyn Workstation>>,
     _collectors: JoinSet<()>,

@@ -46,7 +46,7 @@ pub struct Status {
     /// Whether `next` is an action for the user, rather than something automatic.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     manual: bool,
-    /// The verb of the row's action that fixes the problem.
+    /// The action on the row's object that fixes the problem, such as `start`, `restart` or `remove`.
     #[serde(skip_serializing_if = "Option::is_none")]
     cure: Option<&'static str>,
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -85,7 +85,8 @@ fn leads(member: &StoreMember) -> bool {
     member.report.as_ref().is_some_and(|it| it.leader == member.listed.id)
 }
 
-/// Returns a member's status. `spare` is how many more voters may fail.
+/// Returns a member's status. `spare` is the number of further voters that the store can lose, or `None` if it has
+/// already lost its quorum.
 fn member_status(member: &StoreMember, spare: Option<usize>) -> Status {
     match &member.report {
         None => Status::new(Health::Failed, "unreachable").because("It does not answer.").next(match spare {

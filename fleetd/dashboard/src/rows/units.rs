@@ -107,7 +107,7 @@ pub(super) fn reported(state: &StateRecord, target: TargetState) -> Status {
     status.since((state.since / 1000).try_into().ok())
 }
 
-/// Returns the missing machines on which an unplaced unit would fit.
+/// Returns the row ids of those `missing` machines that could take an unplaced unit if they came back.
 fn would_fit(
     observed: &Observed,
     unit: &UnitName,
@@ -156,7 +156,8 @@ fn unplaced(observed: &Observed, spec: &UnitSpec, explanations: &mut usize) -> (
     (status.next("It starts as soon as a machine fits."), explanation.obstacles.into_keys().collect())
 }
 
-/// Quotes the name that an obstacle's text contains.
+/// Returns `text`, the description of `obstacle`, with backticks around the unit, machine or metadata that the obstacle
+/// names.
 fn quote_names(text: &str, obstacle: &Obstacle) -> String {
     let name = match obstacle {
         Obstacle::Metadata(name)

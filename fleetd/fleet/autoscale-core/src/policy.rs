@@ -12,7 +12,7 @@ pub const LABEL: &str = "rmachine.autoscale";
 const KEYS: [&str; 9] =
     ["min", "max", "cpu", "memory", "metric", "metric-target", "metric-url", "interval", "down-delay"];
 
-/// Values by name, as the user wrote them.
+/// A policy's unparsed settings, such as `min` and `cpu`, by name.
 pub type Settings = BTreeMap<String, String>;
 
 /// The settings among a service's labels; empty if it is not autoscaled.

@@ -7,9 +7,9 @@ use fleet_unit::{UnitName, UnitOptions};
 
 use crate::UnitStatus;
 
-/// The settings that make a unit stop when a unit listed in them is stopped.
+/// The settings that propagate a stop. For example, a unit with `Requires=a.service` stops when `a.service` is stopped.
 const SETTINGS: [&str; 6] = ["BindsTo", "BindTo", "PartOf", "Requires", "Requisite", "StopPropagatedFrom"];
-/// The settings whose listed units are also started when a unit starts.
+/// The settings that propagate a start. For example, starting a unit with `Wants=a.service` also starts `a.service`.
 const PULLING: [&str; 5] = ["BindsTo", "BindTo", "Requires", "Upholds", "Wants"];
 const PULLED_BY: [(&str, &str); 3] =
     [("Install", "RequiredBy"), ("Install", "UpheldBy"), ("Install", "WantedBy")];

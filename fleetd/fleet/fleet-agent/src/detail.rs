@@ -3,7 +3,8 @@
 
 use fleet_unit::UnitOptions;
 
-/// What a manager knows of a unit beyond its states.
+/// What the service manager knows about a unit in addition to its states: since when it has been in its current state,
+/// and why it is not running.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Detail {
     /// The time at which the unit entered its current state, in microseconds since 1970, or 0 if that time is unknown.

@@ -52,7 +52,8 @@ enum Meaning {
     PruneVolumes,
 }
 
-/// Chooses the requests of a round. Most concern the same subject, so that they race.
+/// Chooses the random requests of a round. Most of them concern the same kind of object, such as containers or volumes,
+/// so that they race.
 pub(super) fn choose(state: &State, count: usize, random: &mut StdRng) -> Vec<Request> {
     let subjects = [of_containers, of_networks, of_volumes, of_images, of_containers, of_networks];
     let main = random.random_range(0..subjects.len());

@@ -84,7 +84,8 @@ impl Kubelet {
         self.node.must::<Text>("RunPodSandbox", &request).text
     }
 
-    /// Creates a container whose web page has one line for each time that it was started.
+    /// Creates a container that appends a line to `/www/index.html` each time that it starts, and serves that file on
+    /// port 80.
     fn create_container(&mut self, pod: &str) -> String {
         let script = format!("echo started >>/www/index.html; httpd -p 80 -h /www; {SERVER}");
         let create = |node: &Node| {

@@ -42,7 +42,8 @@ pub(crate) fn needs_zone(server: IpAddr) -> bool {
     matches!(server, IpAddr::V6(server) if server.is_unicast_link_local())
 }
 
-/// Returns the interface that `host`, the text of a resolv.conf, specifies for a server.
+/// Returns the interface suffix of `server` in a resolv.conf, such as `eth0` for the line `nameserver fe80::53%eth0`.
+/// `host` is the text of that file.
 pub(crate) fn zone_of(host: &str, server: IpAddr) -> Option<&str> {
     host.lines().find_map(|line| {
         let word = line.split(['#', ';']).next()?.trim_start().strip_prefix("nameserver")?;

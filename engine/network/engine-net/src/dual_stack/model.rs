@@ -68,8 +68,8 @@ pub struct Pool {
 }
 
 impl Pool {
-    /// Returns the containers' default gateway, which is normally the bridge's address. An auxiliary address takes
-    /// precedence if it has the name that Docker reserves for a router.
+    /// Returns the containers' default gateway. This is the auxiliary address named `DefaultGatewayIPv4` or
+    /// `DefaultGatewayIPv6` if there is one, as in Docker. Otherwise it is the bridge's address.
     #[must_use]
     pub fn router(&self) -> Option<IpAddr> {
         self.auxiliary.get(self.router_name()).copied().or(self.gateway)

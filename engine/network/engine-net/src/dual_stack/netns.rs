@@ -29,7 +29,7 @@ pub struct Netns {
     inside: Mutex<Socket>,
 }
 
-/// The outer end of a container's interface.
+/// The settings of the bridge's end of a container's veth pair.
 #[derive(Clone, Copy)]
 pub(crate) struct BridgePort {
     /// The index of the bridge.

@@ -52,7 +52,8 @@ pub enum NetError {
 }
 
 impl NetError {
-    /// Converts the dual-stack error of an operation whose arguments were IPv4.
+    /// Converts an error of the dual-stack API into this type. The operation that failed must have had only IPv4
+    /// arguments.
     pub(super) fn narrow(error: dual_stack::NetError) -> Self {
         use dual_stack::NetError as Wide;
         match error {

@@ -31,7 +31,7 @@ pub(super) struct Node {
     issued: Role,
     /// Whether the node's member was removed but is still needed for the change of voters.
     pub(super) owes_vote: bool,
-    /// While this node is leaving, the manager that the user expects to stay.
+    /// Set while this node is leaving. The value is the index of the manager that the user expects to stay.
     pub(super) leaving: Option<usize>,
     /// The failure to report for the node's pending request to leave, in case no manager accepts that request.
     notice: Option<Notice>,
@@ -190,7 +190,8 @@ impl World {
         (0..self.nodes.len()).filter(|other| *other != at && self.nodes[*other].is_listed).collect()
     }
 
-    /// Sends the request to leave, or acts on its outcome. Returns `None` while the outcome is pending.
+    /// Sends the node's request to leave, or acts on the outcome of an earlier request. Returns a line for the log, or
+    /// `None` while the outcome is pending.
     fn continue_leaving(&mut self, at: usize) -> Option<String> {
         require(self.jobs.iter().all(|job| job.cause != Cause::Leave(at)))?;
         let Some(failure) = self.nodes[at].notice.take() else {

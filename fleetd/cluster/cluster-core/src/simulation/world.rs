@@ -194,7 +194,8 @@ impl World {
         Some(())
     }
 
-    /// Checks the invariants, then crashes the process if that is due.
+    /// Logs a step and checks the invariants. Then crashes the node `by` that performed the step, if `crash_after` has
+    /// counted down to zero.
     pub(super) fn finish_step(&mut self, by: usize, had_quorum: bool, line: String) {
         self.log.push(line);
         assert!(self.has_quorum() || !had_quorum, "the step has lost the quorum");

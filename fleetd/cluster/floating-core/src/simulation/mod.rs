@@ -27,7 +27,7 @@ struct World {
     machines: Vec<Machine>,
     loss: f64,
     has_other_host: bool,
-    /// The router's ARP entry.
+    /// The index of the machine to which the router's ARP cache maps the floating address.
     route: Option<usize>,
     claims: usize,
 }

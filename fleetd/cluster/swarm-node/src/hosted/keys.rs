@@ -165,7 +165,7 @@ impl Keys {
         self.path(ROTATING).exists()
     }
 
-    /// Notes the start or the end of a rotation.
+    /// Records whether a rotation of the root CA is in progress on this machine, by creating or removing a marker file.
     pub fn set_rotating(&self, rotating: bool) -> Result<()> {
         match (self.is_rotating(), rotating) {
             (false, true) => write(&self.path(ROTATING), ""),

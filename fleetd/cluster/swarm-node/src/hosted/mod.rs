@@ -18,7 +18,7 @@ use crate::kvd::Ports;
 /// Where a machine reaches its own member of the store.
 pub const OWN_PORTS: Ports = ports(IpAddr::V4(Ipv4Addr::LOCALHOST));
 
-/// Where the member of the machine with this address listens.
+/// Returns the client and peer addresses on which the store member of the machine at `address` listens.
 #[must_use]
 pub const fn ports(address: IpAddr) -> Ports {
     Ports { clients: SocketAddr::new(address, 2379), peers: SocketAddr::new(address, 2380) }

@@ -27,7 +27,8 @@ struct Note {
     interface: String,
     /// The broadcast address, which identifies the subnet of `address`.
     broadcast: Option<Ipv4Addr>,
-    /// The most recently chosen replacement address. The host may lose it before the next check.
+    /// The address that was most recently chosen to replace `address`. It is recorded in case the host loses it too
+    /// before the next check has seen it on an interface.
     next: Option<Ipv4Addr>,
     /// The machine's former addresses, most recent first. They are left out of its next certificate.
     former: Vec<Ipv4Addr>,

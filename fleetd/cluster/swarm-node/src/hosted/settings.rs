@@ -42,7 +42,8 @@ pub(super) fn set_address(address: Ipv4Addr) -> Result<()> {
     edit(FLEET, &[], &[format!("public_ip = {address}")])
 }
 
-/// Replaces the old address in kvd's advertised URLs and in the variables for units.
+/// Replaces the address `old` with `new` in kvd's advertised URLs, and in the variables `COREOS_PRIVATE_IPV4` and
+/// `COREOS_PUBLIC_IPV4` that units read.
 pub(super) fn replace_address(old: Ipv4Addr, new: Ipv4Addr) -> Result<()> {
     if Path::new(KV).exists() {
         edit(KV, &[], &advertised(new.into()))?;

@@ -1,4 +1,4 @@
-//! Finds the members of the store without a quorum, and passes their addresses to this machine's kvd.
+//! Finds the store's members in a way that needs no quorum, and passes their addresses to this machine's kvd.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -35,7 +35,8 @@ pub fn own_member() -> Option<u64> {
     Some(serde_json::from_slice::<Identity>(&std::fs::read(IDENTITY).ok()?).ok()?.member_id)
 }
 
-/// Finds the other members, by id, at the `known` addresses or on the network of the address `own`.
+/// Finds the store's other members, and returns their addresses by member id. It tries the `known` addresses, and the
+/// hosts that answer a broadcast on the network of this machine's address `own`.
 pub async fn find(own: Ipv4Addr, known: &[SocketAddr], tls: &Tls) -> Result<BTreeMap<u64, IpAddr>> {
     let hints =
         spawn_blocking(move || search::members(Some(own))).await?.context("could not search the network")?;

@@ -41,7 +41,9 @@ mod tests {
 
     const HOUR: u64 = 3_600_000;
 
-    /// Returns the response code that wins among `servers`, each given as a delay in milliseconds and a code.
+    /// Runs `first_answer` on simulated servers, and returns the response code of the answer that it picks. Each server
+    /// is a pair of its delay in milliseconds and its response code, which is `None` if the server fails without
+    /// answering.
     async fn code(servers: &[(u64, Option<u8>)], head_start: u64) -> Option<u8> {
         let exchange = |(delay, code): (u64, Option<u8>)| async move {
             tokio::time::sleep(Duration::from_millis(delay)).await;

@@ -89,7 +89,7 @@ pub(super) fn take_record<'m>(rest: &mut &'m [u8]) -> Option<RawRecord<'m>> {
     })
 }
 
-/// The address a reverse question asks about.
+/// Parses the name in a reverse query into an address. For example, `4.3.2.1.in-addr.arpa` gives 1.2.3.4.
 pub fn reverse_address(name: &str) -> Option<IpAddr> {
     if let Some(digits) = name.strip_suffix(".ip6.arpa") {
         let mut number = 0;

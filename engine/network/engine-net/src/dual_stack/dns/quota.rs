@@ -9,8 +9,8 @@ const PER_CLIENT: usize = 256;
 /// [`GUARANTEED`].
 const BUSY: usize = 1024;
 const GUARANTEED: usize = 12;
-/// The limit on the usage of all clients together. It exceeds [`BUSY`] by 256 guaranteed shares, one for each address
-/// in a node's pod range.
+/// The limit on the usage of all clients together. Above [`BUSY`], it leaves room for 256 clients to use `GUARANTEED`
+/// each, because a node's pod range has 256 addresses.
 const TOTAL: usize = BUSY + 256 * GUARANTEED;
 
 /// Counts pending queries, or connections, by the client's address.

@@ -42,8 +42,8 @@ pub(crate) fn replace(services: &[Service]) -> Result<(), NetError> {
     transaction::commit(batch)
 }
 
-/// Allows containers to exchange IPv4 packets only with these load balancers, so that the containers cannot reach each
-/// other.
+/// Stops the overlay's containers from reaching each other. The bridge forwards an IPv4 packet only if its source or
+/// destination is one of `balancers`.
 pub(crate) fn isolate(balancers: &[Ipv4Addr]) -> Result<(), NetError> {
     const SET: &str = "balancers";
     let family = Family::Bridge;

@@ -21,7 +21,8 @@ pub(super) enum Expression {
     /// The packet arrived through a bridge, as the packets of containers do.
     InputIsBridge,
     InputIsVeth,
-    /// Matches if no route to the packet's source address uses the input interface. It is valid only before routing.
+    /// Matches if the packet arrived on an interface that has no route back to the packet's source address. It is valid
+    /// only before routing.
     SourceIsForged,
     /// Matches frames that carry packets of this IP family. It is used in bridge tables, which see all frames.
     Carries(Family),
@@ -74,7 +75,7 @@ const LIST_ELEMENT: u16 = 1;
 const VALUE: u16 = 1;
 const VERDICT: u16 = 2;
 
-/// The first register of 16 bytes.
+/// The first of the 16-byte registers.
 const FIRST: u32 = 1;
 const VERDICT_REGISTER: u32 = 0;
 /// The first of the 4-byte registers, which overlap the 16-byte registers.

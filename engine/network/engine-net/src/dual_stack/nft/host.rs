@@ -58,8 +58,9 @@ fn replace(table: &Table, family: Family) -> Vec<Message> {
     batch
 }
 
-/// Returns a chain's hook with iptables' priority. NAT chains run just before the engine's, because the first
-/// translation wins.
+/// Returns the hook of a chain in `table`, with the priority that iptables gives that table. The host's NAT chains are
+/// an exception: they run just before the engine's NAT chains, so that they take precedence, because only the first
+/// translation of a connection applies.
 fn hook(table: &str, number: u32) -> Hook {
     let (kind, priority) = match (table, number) {
         ("nat", INPUT | POSTROUTING) => ("nat", 99),

@@ -1,4 +1,5 @@
-//! Prevents neighbours from routing through this host into a link that is private to it.
+//! Prevents neighbouring hosts from using this host as a router into a link that only this host should reach, such as
+//! QEMU's user network.
 
 use super::expression::Expression::{
     Accept, DestinationIn, Drop, Established, InputIsBridge, InputIsVeth, SourceIn, SourceIsForged,
@@ -17,8 +18,9 @@ pub struct PrivateLink {
 }
 
 impl PrivateLink {
-    /// Allows only replies and packets from containers to be forwarded into `subnet`. A packet counts as coming from a
-    /// container if it arrives through a bridge or, as with some CNI plugins, through a veth.
+    /// Restricts the packets that are forwarded into `subnet` to two kinds: replies, and packets that come from a
+    /// container. A packet counts as coming from a container if it arrives through a bridge or, as with some CNI
+    /// plugins, through a veth.
     ///
     /// # Errors
     /// Fails if the kernel rejects the rules, as it does for a second subnet of the same family.

@@ -90,7 +90,8 @@ pub(super) fn chains(networks: &[Network], links: &BTreeSet<Link>, now: Circumst
     all
 }
 
-/// Masquerades the clients from an IPv4 subnet that connect to published ports behind a bridge.
+/// Adds a rule that masquerades connections to published ports behind `bridge`, if they come from the IPv4 subnet
+/// `clients`.
 pub(super) fn masquerade_clients(chains: &mut [Chain], bridge: &str, clients: Subnet) {
     for chain in chains.iter_mut().filter(|chain| (chain.family, chain.name) == (Family::Ip, "postrouting")) {
         chain.rules.push(vec![

@@ -44,7 +44,8 @@ pub enum Hook {
     Raw,
     Input,
     Forward,
-    /// Destination NAT of arriving packets, with a priority. The engine's published ports have -100.
+    /// Destination NAT of arriving packets. The value is the chain's priority. For comparison, the chain for the
+    /// engine's published ports has the priority -100.
     Prerouting(i32),
     /// Destination NAT of locally generated packets, with a priority.
     Output(i32),

@@ -45,7 +45,8 @@ fn header(family: u8) -> [u8; 4] {
     [family, 0, 0, 0]
 }
 
-/// Builds the message that begins or ends a batch. It names the subsystem in network byte order.
+/// Builds the message that begins or ends a batch. Its header holds the number of the nftables subsystem (10), in
+/// network byte order.
 fn mark(kind: u16) -> Message {
     Message::new(kind, 0, &[0, 0, 0, 10], "replace the firewall table")
 }

@@ -117,11 +117,12 @@ impl Tunnel {
         Ok(gone)
     }
 
-    /// Builds the messages that map the address to its MAC, the MAC to `machine`, and the MAC to this bridge port.
-    /// Without a machine, they delete those entries.
+    /// Builds the messages that direct the traffic for `address` through the tunnel to `machine`. They add entries that
+    /// map the address to its MAC, the MAC to `machine`, and the MAC to the tunnel's bridge port. If `machine` is
+    /// `None`, they delete those entries.
     ///
-    /// The bridge gets the address-to-MAC entry too. The balancer would otherwise learn each backend by ARP, and by
-    /// default the kernel keeps only 1,024 learned entries for all namespaces together.
+    /// The address-to-MAC entry is added to the bridge as well as to the tunnel. The balancer would otherwise learn
+    /// each backend by ARP, and by default the kernel keeps only 1,024 learned entries for all namespaces together.
     fn entries(&self, address: Ipv4Addr, machine: Option<IpAddr>) -> [Message; 4] {
         let (kind, flags, purpose) = match machine {
             Some(machine) => (libc::RTM_NEWNEIGH, CREATE | REPLACE, format!("tunnel {address} to {machine}")),

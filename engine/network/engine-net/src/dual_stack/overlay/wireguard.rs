@@ -156,7 +156,7 @@ impl Control {
     }
 }
 
-/// Builds the message, for a route socket, that creates a WireGuard device.
+/// Builds the message that creates a WireGuard device. It must be sent on a routing netlink socket.
 pub(crate) fn new_device(name: &str, mtu: u32) -> Message {
     let purpose = "create a WireGuard device, which needs the kernel module wireguard";
     let mut message =

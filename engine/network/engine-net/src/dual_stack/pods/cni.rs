@@ -22,7 +22,7 @@ use crate::dual_stack::Subnet;
 const TIMEOUT: Duration = Duration::from_secs(60);
 const OUTPUT_LIMIT: u64 = 1 << 20;
 
-/// A valid configuration.
+/// A validated CNI network configuration.
 pub(super) struct Network {
     directory: PathBuf,
     /// The configuration of each plugin, with the list's name and version added.
@@ -58,7 +58,8 @@ impl Network {
         Ok(Self { directory: directories.plugins.clone(), plugins })
     }
 
-    /// Prepares the call for a pod. Each plugin receives the runtime values for which it declares a capability.
+    /// Prepares the invocation of the plugins for a pod. Each plugin receives the pod's port mappings, the address
+    /// ranges and the pod's annotations in its `runtimeConfig`, but only those that it lists in its `capabilities`.
     pub(super) fn call(mut self, pod: &Pod<'_>, ranges: &[Subnet]) -> Call {
         let ports = pod.ports.iter().map(|port| {
             json!({
@@ -129,7 +130,7 @@ impl Call {
         Ok(found)
     }
 
-    /// Runs all plugins, and reports the first failure.
+    /// Runs `DEL` on every plugin in reverse order, even if some fail. Returns the first failure.
     pub(super) fn delete(&self, id: &str, namespace: Option<&Path>) -> Result<(), PodError> {
         let mut result = Ok(());
         for plugin in self.plugins.iter().rev() {

@@ -84,7 +84,8 @@ impl Settings {
 /// A sandbox with a network namespace of its own.
 #[derive(Debug, Clone, Copy)]
 pub struct Pod<'a> {
-    /// The sandbox's id: letters and digits, of which the first 11 are unique.
+    /// The sandbox's id, which consists of letters and digits. No two sandboxes may share the first 11 characters,
+    /// because those name the pod's veth.
     pub id: &'a str,
     pub name: &'a str,
     pub namespace: &'a str,

@@ -185,8 +185,8 @@ fn add_route(uplink: Uplink, tunnel: Option<u32>, range: Subnet, way: Way) -> Ve
     }
 }
 
-/// Builds a route message. Our routes have a metric, so they neither replace nor override a route of the host to the
-/// same range.
+/// Builds the message that adds or deletes the route to `range`. Our routes have a metric, so that they neither replace
+/// nor override a route to that range that the host already has.
 fn route_message(verb: u16, flags: u16, range: Subnet, [scope, kind]: [u8; 2], route_flags: u32) -> Message {
     const METRIC: u32 = 2440;
     let head = [libc::AF_INET as u8, range.prefix(), 0, 0, libc::RT_TABLE_MAIN, POD_ROUTES, scope, kind];
