@@ -62,7 +62,8 @@ fn from_git(workspace: &Path) -> Option<Facts> {
     parse(&git(&["log", "-1", "--format=%H %ct"])?, !changed.is_empty())
 }
 
-/// Parses `COMMIT SECONDS`. Returns `None` if git has not filled in the placeholders.
+/// Parses `COMMIT SECONDS`, and appends `-dirty` to the commit if `changed` is true. Returns `None` if the text does
+/// not start with a commit hash, as when `git archive` has not filled in the placeholders of the `.commit` file.
 fn parse(text: &str, changed: bool) -> Option<Facts> {
     let (commit, time) = text.split_once(' ')?;
     if commit.len() < SHOWN || !commit.bytes().all(|b| b.is_ascii_hexdigit()) {

@@ -46,7 +46,7 @@ pub(crate) struct Kernel {
     pub(crate) list: String,
     /// The initramfs's modules, in load order.
     pub(crate) root: Vec<Module>,
-    /// The initramfs's modules that are loaded when an update is on trial.
+    /// The initramfs's modules that are loaded for the trial boot of an update or a takeover.
     pub(crate) trial: Vec<Module>,
     /// The drivers in the initramfs of boot disks. A machine loads the drivers that match its devices.
     pub(crate) disk: Vec<Module>,

@@ -17,7 +17,8 @@ const HAS_CHILDREN: u32 = 1 << 29;
 /// A key and one of its values.
 type Entry<'a> = (Vec<u8>, &'a str);
 
-/// Returns the file name and contents of each index. `present` yields the paths of the modules that never need loading.
+/// Returns the file name and contents of each index. `present` yields the paths of the modules to list as built in, so
+/// that `modprobe` does not try to load them.
 pub(crate) fn files<'a>(
     modules: &[&Module],
     present: impl Iterator<Item = &'a str>,

@@ -119,7 +119,7 @@ pub(crate) fn assemble(
     Ok(tree)
 }
 
-/// Adds symlinks that lead to /opt/lib from the usual paths of dynamic loaders and from Debian's library directory. The
+/// Adds symlinks that redirect the usual paths of the dynamic loaders, and Debian's library directory, to /opt/lib. The
 /// image itself has no shared libraries.
 fn add_loader_links(arch: Arch, tree: &mut Tree) {
     let (cpu, glibc) = if arch == Arch::Arm64 {

@@ -19,7 +19,7 @@ const NOT_LINKED: [&str; 3] = ["benches", "examples", "tests"];
 const APACHE_START: &str = "TERMS AND CONDITIONS FOR USE, REPRODUCTION, AND DISTRIBUTION";
 const APACHE_END: &str = "END OF TERMS AND CONDITIONS";
 
-/// The licence files at any depth below `dir`, with their relative paths, in the order of those paths.
+/// Returns the relative path and the text of each licence file at any depth below `dir`, sorted by path.
 pub(super) fn find(dir: &Path) -> io::Result<Vec<(String, String)>> {
     let mut found = Vec::new();
     let mut pending = vec![PathBuf::new()];

@@ -9,7 +9,8 @@ use super::{Lists, Package, PackageError, last_line, run, source};
 use crate::notices::Source;
 
 const KEYRING: &str = "/usr/share/keyrings/debian-archive-keyring.gpg";
-/// The name of apt's configuration file in a cache that does not use the host's sources.
+/// The name of the apt configuration file in a suite's cache. The file makes apt use that cache's sources and package
+/// lists instead of the host's.
 const SETTINGS: &str = "apt.conf";
 /// The apt settings that ignore the host's hooks, pins and installed packages. Signatures and their dates are always
 /// checked, whatever the host's settings are.

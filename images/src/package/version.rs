@@ -36,7 +36,8 @@ fn take_text(rest: &mut &str) -> Vec<i32> {
     take_until(rest, |c| c.is_ascii_digit()).bytes().map(weight).chain([0]).collect()
 }
 
-/// Splits off the leading number as a sort key. The number may have any length.
+/// Splits off the leading number, and returns its sort key: the count of its digits without leading zeros, and those
+/// digits. The number may have any length.
 fn take_number<'a>(rest: &mut &'a str) -> (usize, &'a str) {
     let digits = take_until(rest, |c| !c.is_ascii_digit()).trim_start_matches('0');
     (digits.len(), digits)

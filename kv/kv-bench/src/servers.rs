@@ -134,7 +134,7 @@ impl Servers {
         }
     }
 
-    /// Returns the first member whose process has ended, and its log.
+    /// Returns the index and the log path of the first member whose process has ended.
     pub(crate) fn ended(&mut self) -> Option<(usize, PathBuf)> {
         self.members.iter_mut().enumerate().find_map(|(at, member)| {
             let ended = member.child.as_mut()?.try_wait().is_ok_and(|status| status.is_some());

@@ -21,8 +21,8 @@ use crate::{
 };
 
 const CONNECTIONS: usize = 48;
-/// How often the key is written before the watchers start. The watchers must read these versions from history. Other
-/// keys are written between these versions.
+/// How many times the watched key is written before the watchers start, so that they must read these versions from
+/// history. Writes to other keys are interleaved with these writes.
 const MISSED: usize = 10;
 const BETWEEN: usize = 200;
 const BURST: usize = 200;

@@ -37,7 +37,8 @@ impl Leaf {
 struct Plan {
     first: u64,
     leaves: Vec<Leaf>,
-    /// The branches with their page numbers, from the lowest level up.
+    /// The branch pages, from the lowest level up. Each entry has the branch's page number, and the first key and page
+    /// number of each of its children.
     branches: Vec<(u64, Vec<(Bytes, u64)>)>,
     root: u64,
 }

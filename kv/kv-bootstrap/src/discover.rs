@@ -21,7 +21,7 @@ pub(super) const FULL: &str = "cluster is full";
 
 /// The operations that both discovery protocols offer. Errors are messages for the user.
 trait Service {
-    /// Returns the value of the size key, if there is one.
+    /// Returns the expected cluster size from the key `_config/size`, or `None` if that key is missing.
     async fn size(&self) -> Result<Option<String>, String>;
     async fn members(&self) -> Result<Vec<Registration>, String>;
     async fn register(&self, id: &str, urls: &str) -> Result<(), String>;

@@ -8,8 +8,8 @@ use kv_config::Config;
 
 use super::BootstrapError;
 
-/// Returns the initial members, and this member's URLs as DNS lists them. DNS has no member names, so each member is
-/// named by its address until it publishes its name.
+/// Returns the URLs of the initial members by name, and this member's URLs as the SRV records spell them. DNS has no
+/// member names, so each member is named by its address until it publishes its name.
 pub(super) async fn cluster(
     config: &Config,
     domain: &str,

@@ -158,7 +158,8 @@ impl Client {
         self.current().1
     }
 
-    /// Returns the failover counter, which [`Client::move_on_from`] takes, and the current connection.
+    /// Returns the failover counter and the connection to the current endpoint. If a call on that connection fails,
+    /// pass the counter to [`Client::move_on_from`].
     pub(crate) fn current(&self) -> (usize, Channel) {
         let turn = self.inner.current.load(Ordering::Relaxed);
         (turn, self.inner.channels[turn % self.inner.channels.len()].clone())

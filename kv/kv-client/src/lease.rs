@@ -54,8 +54,8 @@ impl Client {
         Ok(self.renew(id, None).await?.0)
     }
 
-    /// Renews a lease, reusing the stream of the previous renewal if possible. That is much cheaper for the member than
-    /// a new call.
+    /// Renews a lease, and returns its remaining seconds and the stream to use for the next renewal. If possible, it
+    /// reuses `last`, the stream of the previous renewal, which is much cheaper for the member than a new call.
     async fn renew(&self, id: i64, last: Option<Renewals>) -> Result<(i64, Renewals)> {
         let request = LeaseKeepAliveRequest { id };
         if let Some(mut stream) = last.filter(|stream| stream.turn == self.current().0)

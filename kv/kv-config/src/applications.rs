@@ -58,13 +58,14 @@ impl Scope {
         Restriction { who: self.who(), read: keys.clone(), write: keys }
     }
 
-    /// Checks a gRPC method, whether it is called directly or through the gateway.
+    /// Checks that the application may call a gRPC method, either directly or through the gateway.
     pub fn check_call(&self, path: &str) -> Result<(), OpError> {
         let is_open = CALLS.contains(&path) || SERVICES.iter().any(|service| path.starts_with(service));
         if is_open { Ok(()) } else { Err(self.may_not(&format!("call {path}"))) }
     }
 
-    /// Checks a request that is neither gRPC nor for the gateway.
+    /// Checks that the application may request a plain HTTP path, meaning one that belongs to neither gRPC nor the
+    /// gateway.
     pub fn check_path(&self, path: &str) -> Result<(), OpError> {
         if PATHS.contains(&path) { Ok(()) } else { Err(self.may_not(&format!("request {path}"))) }
     }

@@ -25,7 +25,7 @@ use serde::Deserialize;
 
 use crate::{applications::Scope, tls::common_name};
 
-/// The placeholder for the certificate's common name in a rule's exception.
+/// The placeholder for the certificate's common name. It is allowed only in a rule's `open` keys.
 const COMMON_NAME: &str = "{common_name}";
 
 /// Why rules cannot be used.

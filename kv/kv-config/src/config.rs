@@ -386,8 +386,8 @@ fn check_self(
     Err(ConfigError::urls_differ(name, named, ours))
 }
 
-/// Returns whether two URLs may lead to the same address. They must differ only in their hosts, and at least one host
-/// must be a name rather than an IP address.
+/// Returns whether two URLs may lead to the same address. This is the case if they have the same scheme and port, and
+/// at least one of their hosts is a name rather than an IP address.
 fn may_be_aliases(a: &str, b: &str) -> bool {
     let same_scheme = a.starts_with("http") && a.split(':').next() == b.split(':').next();
     let same_port = a.rsplit(':').next() == b.rsplit(':').next();

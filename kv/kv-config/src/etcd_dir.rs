@@ -32,7 +32,7 @@ pub(crate) fn cluster(data_dir: &Path) -> Option<Restored> {
         .find_map(|name| read(&data_dir.join(name)))
 }
 
-/// Returns where the database is after [`make_room`].
+/// Returns the path of the restored database after [`make_room`] has renamed its directory.
 pub fn database(data_dir: &Path) -> PathBuf {
     data_dir.join(RENAMED).join("snap/db")
 }

@@ -73,7 +73,8 @@ impl View {
         })
     }
 
-    /// Exports one of our tables that is keyed by name.
+    /// Returns the pairs of our table of users or roles with the table's prefix byte removed from each key, so that the
+    /// key is just the name, as in etcd.
     fn renamed(&self, table: u8) -> io::Result<Pairs<'_>> {
         let entries = self.scan(&[table], &[table + 1])?;
         Ok(Box::new(entries.map(|entry| entry.map(|(key, value)| (key.slice(1..), value)))))

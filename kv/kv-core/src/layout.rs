@@ -127,7 +127,7 @@ impl Generation {
 pub(crate) struct Record {
     pub(crate) space: Space,
     pub(crate) generation: Generation,
-    /// The position of the key's previous version, unless the key was new.
+    /// The position of the key's previous version, or the default position if the key was new.
     pub(crate) previous: At,
     pub(crate) key: Bytes,
     pub(crate) value: Bytes,

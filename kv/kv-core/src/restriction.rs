@@ -61,9 +61,10 @@ impl Restriction {
         }
     }
 
-    /// Checks that a range overlaps none of the closed prefixes that the store declares. A write to the declarations
-    /// themselves is always denied. Otherwise, if the rules list the range as an exception (`open`), access is allowed
-    /// without reading the store. A machine's daemons write to those open ranges.
+    /// Checks `range` against the closed prefixes that the store declares. First, a write to the declarations
+    /// themselves is always denied. Next, a range that the rules list as an exception (`open`) is allowed without
+    /// reading the store; a machine's daemons write to such ranges. Any other range is denied if it overlaps a closed
+    /// prefix.
     ///
     /// `known` caches the closed prefixes for further checks in the same request, such as one check for each key of a
     /// lease.

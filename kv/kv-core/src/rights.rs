@@ -63,7 +63,7 @@ impl View {
     }
 
     /// Authorizes a log operation that reads or writes keys, revokes a lease, or changes the auth settings. All other
-    /// operations pass. Members' internal operations have no caller to check, and a membership change is authorized by
+    /// operations pass unchecked: members' internal operations have no caller, and a membership change is authorized by
     /// the member that receives the request.
     pub(crate) fn permit(&self, caller: &Caller, op: &Kind) -> Result<(), OpError> {
         let is_from_client = match op {

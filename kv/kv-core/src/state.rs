@@ -33,7 +33,9 @@ pub struct State {
     full: bool,
     /// The key at which the next sweep starts. All earlier keys are swept.
     pub(crate) sweep_from: Bytes,
-    /// The values that the current operation overwrote, kept while it may still be rolled back.
+    /// The undo list of the current operation, or `None` between operations. Each entry is a key that the operation
+    /// wrote and the key's previous entry in the active overlay: `None` if it had none, or `Some(None)` if it was
+    /// marked as deleted.
     undo: Option<Vec<(Bytes, Option<Option<Bytes>>)>>,
     pub(crate) swept: u64,
     /// The total size in bytes of the keys and values in the active overlay and in the sealed overlay, respectively.

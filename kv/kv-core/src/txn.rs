@@ -153,7 +153,8 @@ fn branch(request: &TxnRequest, succeeded: bool) -> &[RequestOp] {
     if succeeded { &request.success } else { &request.failure }
 }
 
-/// Chooses the branch of each transaction that will run, in execution order and outermost first.
+/// Evaluates the conditions of a transaction, and appends to `path` whether they hold. Then does the same, in execution
+/// order, for each nested transaction in the chosen branch.
 fn choose(
     view: &View,
     request: &TxnRequest,

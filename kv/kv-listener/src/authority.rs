@@ -20,7 +20,7 @@ pub(super) const HEADERS: u8 = 1;
 const FRAME_HEAD: usize = 9;
 const PADDED: u8 = 0x08;
 const PRIORITY: u8 = 0x20;
-/// The largest frame that a client may send. Larger ones pass unchanged.
+/// The size of the largest frame that a client may send. Larger frames are passed on without being inspected.
 const MAX_FRAME: usize = 16 << 10;
 
 enum Position {

@@ -127,7 +127,8 @@ struct Frames {
 }
 
 impl Frames {
-    /// Consumes `data` up to the end of the next header.
+    /// Consumes `data` up to the end of the next frame header, and returns that header. Returns `None` if `data` ends
+    /// first.
     fn next(&mut self, data: &mut &[u8]) -> Option<Frame> {
         let skipped = self.payload_left.min(data.len());
         self.payload_left -= skipped;

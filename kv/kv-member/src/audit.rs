@@ -13,9 +13,9 @@ use kv_api::{
 use tonic::{Code, Status};
 
 const SOCKET: &str = "/run/fleet-audit.sock";
-/// The maximum number of characters that the audit log keeps of one text.
+/// The maximum number of characters in a report's action or denial reason. The audit log keeps no more than this.
 const LONGEST_TEXT: usize = 200;
-/// The methods that change something other than keys, or copy the whole store.
+/// The gRPC methods whose calls are audited because they change something other than keys, or copy the whole store.
 const REPORTED_METHODS: &str = "Compact LeaseRevoke MemberAdd MemberRemove MemberUpdate MemberPromote Defragment Snapshot \
     MoveLeader Downgrade AuthEnable AuthDisable UserAdd UserDelete UserChangePassword UserGrantRole UserRevokeRole RoleAdd \
     RoleDelete RoleGrantPermission RoleRevokePermission";

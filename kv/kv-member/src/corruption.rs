@@ -1,7 +1,7 @@
 //! Detects corruption by comparing the hashes of the members' histories, at startup and periodically on the leader.
 //!
-//! Hashes are comparable only at the same revision and compaction, so a member that is behind is left out. While the
-//! alarm `CORRUPT` is raised, keys are neither read nor written.
+//! Two hashes are comparable only if they were computed at the same revision and with the same compacted revision, so a
+//! member that is behind is left out. While the alarm `CORRUPT` is raised, keys are neither read nor written.
 
 use std::{
     sync::{Arc, atomic::Ordering},

@@ -49,7 +49,7 @@ pub struct Metrics {
     pub(crate) promotions: AtomicU64,
     pub checks: Checks,
     pub http: HttpRequests,
-    /// The counts of health probes, by result.
+    /// The numbers of successful and of failed health probes, in that order.
     health: [AtomicU64; 2],
     pub(crate) watching: Watching,
     pub(crate) calls: Calls,

@@ -214,7 +214,8 @@ impl std::fmt::Display for RemovedError {
 
 impl std::error::Error for RemovedError {}
 
-/// Classifies the message with which a call to a peer failed.
+/// Converts the message of a failed call to a peer into an I/O error. If the message says that this member was removed
+/// from the cluster, the error wraps a `RemovedError`.
 fn call_error(kind: io::ErrorKind, message: &str) -> io::Error {
     if message == REMOVED {
         io::Error::new(kind, RemovedError)

@@ -12,9 +12,9 @@ use std::{
 
 /// The path at which kvctl writes a seed, which is the restored data that a member imports.
 const CURRENT: &str = "member/restored";
-/// The seed directory that kvctl and kvd 0.3.0 use.
+/// The seed's path in version 0.3.0 of kvctl and kvd.
 const EARLIER: &str = "restored";
-/// The new name of the `member` directory that an etcdctl restore created.
+/// The name to which the `member` directory is renamed if `etcdctl snapshot restore` created it.
 pub const OF_ETCDCTL: &str = "member.etcd";
 /// The name of the file in a seed that holds a copy of the importing member's identity. The file is empty or missing
 /// before the import.

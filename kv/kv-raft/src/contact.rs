@@ -90,7 +90,8 @@ impl Node {
         lapse.total
     }
 
-    /// Returns the age of this leader's latest message that a quorum has acknowledged.
+    /// Returns how long ago this leader sent the most recent message that a quorum has acknowledged, or `None` if there
+    /// is no such message. The result is zero if this member is the only voter.
     fn unconfirmed(&self) -> Option<Duration> {
         let metrics = self.inner.raft.metrics();
         let metrics = metrics.borrow_watched();

@@ -379,7 +379,7 @@ impl Node {
         self.inner.machine.shared.store.free()
     }
 
-    /// Returns the durations of synced log writes, and of storing the state.
+    /// Returns two histograms: the durations of synced log writes, and the durations of storing the state.
     #[must_use]
     pub fn disk(&self) -> (&Timing, &Timing) {
         (&self.inner.log_writes.timing, &self.inner.machine.shared.stores)

@@ -38,7 +38,8 @@ const MAX_DATA_SHARE: u64 = 256 << 20;
 const RESUME: u64 = 8 << 20;
 /// The disk space that a write needs, as a multiple of its size: once in the log, and up to twice in the state's pages.
 const COPIES: u64 = 3;
-/// The size above which a rejected write does not mark the member as full.
+/// The write size that decides whether a disk counts as full. A member that rejects a write for lack of space marks
+/// itself as full only if a write of this size would not fit either.
 const LARGE_WRITE: u64 = 2 << 20;
 /// The log space reserved for votes and purges. A leader reserves twice as much, for the entries of elections.
 const LOG_MARGIN: u64 = 64 << 10;
@@ -48,8 +49,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The spare space above which the disk is polled less often. Each write still checks for space.
 const PLENTY: u64 = 1 << 30;
 const PLENTY_INTERVAL: Duration = Duration::from_secs(1);
-/// The spare space above which an idle member polls the disk least often. Without writes, only other programs fill the
-/// disk.
+/// The spare space above which an idle member polls the disk only every `IDLE_INTERVAL`. That is enough because, while
+/// the member writes nothing, only other programs can fill the disk.
 const IDLE_SPARE: u64 = 256 << 20;
 const IDLE_INTERVAL: Duration = Duration::from_secs(10);
 const RECLAIM_INTERVAL: Duration = Duration::from_secs(1);

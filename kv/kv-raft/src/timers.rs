@@ -20,8 +20,8 @@ use crate::{Node, TypeConfig, types::Vote};
 const SILENCE: Range<f64> = 1.05..1.5;
 /// The delay before a member campaigns after it has started or after a failed pre-vote, in election timeouts.
 const RETRY: Range<f64> = 0.3..0.75;
-/// The delay after a lost election, in election timeouts. It is long because, without pre-vote, a candidate with a
-/// short log must leave the next term to a member that can win.
+/// The delay before a member campaigns again after it lost an election without pre-vote, in election timeouts. It is
+/// long so that a candidate whose log is too short to win leaves the next term to a member that can win.
 const LOST: Range<f64> = 3.0..4.0;
 
 pub(crate) async fn run(node: Node) {

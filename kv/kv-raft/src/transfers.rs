@@ -20,7 +20,8 @@ pub(crate) struct Transfers {
     snapshots: Mutex<Vec<(u64, Option<Instant>)>>,
 }
 
-/// A snapshot being sent. Dropping it before it arrives releases its log entries.
+/// A guard for a snapshot that is being sent. If the guard is dropped before the snapshot arrives, the log entries
+/// after the snapshot are no longer protected from purges.
 pub(crate) struct Transfer<'a> {
     all: &'a Transfers,
     index: u64,

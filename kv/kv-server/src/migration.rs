@@ -1,8 +1,8 @@
 //! Imports the keys that `kvctl migrate` left in the data directory, before the member serves clients.
 //!
-//! The keys go through the log, so members cannot diverge, however many of them ran the command. A key that was written
-//! after the command ran keeps its newer value. A hidden v2 key records the migration, so that a member does not repeat
-//! it after starting late.
+//! The keys go through the log, so members cannot diverge, regardless of how many members the command was run on. A key
+//! that was written after the command ran keeps its newer value. A hidden v2 key records the migration, so that a
+//! member that starts late does not repeat it.
 
 use std::{fs, io, time::Duration};
 

@@ -111,8 +111,8 @@ fn memory() -> io::Result<Samples> {
     Ok(kinds.into_iter().filter_map(sample).collect())
 }
 
-/// Encodes samples as pprof's gzipped `profile.proto`. Each name becomes a string, a function and a location with the
-/// same ID.
+/// Encodes samples as pprof's gzipped `profile.proto`. `kind` is the samples' type and unit. Each frame name in a stack
+/// becomes a string, a function and a location, which all have the same ID.
 fn encode(kind: [&str; 2], samples: &Samples) -> io::Result<Vec<u8>> {
     let mut profile = Profile {
         sample_type: Some(Pair { first: 1, second: 2 }),

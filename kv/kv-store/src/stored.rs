@@ -66,8 +66,8 @@ fn contents(database: &Database) -> io::Result<Contents> {
     }
 }
 
-/// Converts a panic into a storage error. redb may panic on a damaged page. Such damage must stop this member, but an
-/// unconverted panic would fail only one operation.
+/// Runs `work`, and converts a panic into a storage error. redb may panic on a damaged page, and a storage error then
+/// stops this member, as it must. The panic itself would fail only the current operation.
 fn guarded<T>(work: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
     catch_unwind(AssertUnwindSafe(work))
         .unwrap_or_else(|_| Err(io::Error::new(io::ErrorKind::InvalidData, "the state's file is damaged")))

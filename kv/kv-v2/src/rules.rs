@@ -17,7 +17,7 @@ pub(crate) enum Access {
     Write,
 }
 
-/// Rejects an access that involves a restricted key.
+/// Rejects an access to `path` if it involves a key that `restriction` or one of the store's closed prefixes denies.
 pub(crate) fn check(
     view: &View,
     restriction: &Restriction,

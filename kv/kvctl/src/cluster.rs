@@ -183,7 +183,8 @@ fn hex_json(reply: &MemberListResponse) -> String {
     json::full(&[("header", header), ("members", json::list(reply.members.iter().map(member)))])
 }
 
-/// Returns one client for each given endpoint, or with `all` for each endpoint of the cluster.
+/// Returns a separate client for each of the session's endpoints. If `all` is set, uses the client URLs of all the
+/// cluster's members instead.
 async fn endpoints(session: &Session, all: bool) -> Result<Vec<Client>, CliError> {
     let mut config = session.config.clone();
     if all {

@@ -585,7 +585,7 @@ fn with_values(command: clap::Command) -> clap::Command {
     command.mut_args(variable).mut_args(switch).mut_subcommands(with_values)
 }
 
-/// Reads a command line or a line of input, whose switches may have values.
+/// Parses the words of a command line or of an input line. Boolean flags may have a value, such as `--prefix=true`.
 pub(crate) fn parse<T: Parser>(words: Vec<impl Into<OsString> + Clone>) -> Result<T, clap::Error> {
     T::from_arg_matches(&with_values(T::command()).try_get_matches_from(words)?)
 }

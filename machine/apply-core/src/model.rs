@@ -135,7 +135,8 @@ pub enum Change {
 #[non_exhaustive]
 pub enum Kind {
     Backups,
-    /// A user. Changing a user revokes its credential, so a change counts as a removal.
+    /// A user. Changing a user revokes the user's credential, so such a change is planned only with `prune`, like a
+    /// removal.
     User,
     Address,
     Kubernetes,

@@ -7,7 +7,8 @@ use machine_types::MachineName;
 
 use crate::{Kind, Labels};
 
-/// One change in a plan, which the user could also make with a separate command. `keys` are the options that differ.
+/// One change in a plan, which the user could also make with a separate command. A variant's `keys` field names the
+/// options whose values differ between the cluster file and the machine.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Step {

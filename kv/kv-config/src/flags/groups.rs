@@ -1,4 +1,5 @@
-//! Groups of flags that are each used unchanged by one module: discovery, proxy mode, tuning, storage and tracing.
+//! The groups of flags for discovery, proxy mode, tuning, storage and tracing. Each group is passed unchanged to the
+//! module that uses it.
 
 use std::time::Duration;
 

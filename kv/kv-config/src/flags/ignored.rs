@@ -102,8 +102,8 @@ pub(super) fn kind(name: &str) -> Option<Kind> {
     find(name).map(|(kind, _)| kind)
 }
 
-/// Returns why a feature gate has no effect. A gate such as `LeaseCheckpoint` shares the reason of the flag it
-/// replaced, `--experimental-enable-lease-checkpoint`.
+/// Returns why a feature gate has no effect. The reason is that of the ignored flag which the gate replaced, such as
+/// `--experimental-enable-lease-checkpoint` for the gate `LeaseCheckpoint`.
 pub(super) fn reason_for_gate(gate: &str) -> Option<&'static str> {
     FLAGS.iter().find_map(|(name, _, handling)| {
         let Ignored(reason) = handling else { return None };

@@ -32,8 +32,8 @@ impl PeerAddressCheck {
         }
     }
 
-    /// Checks a peer's address against its certificate. A wildcard name in the certificate stands for the hosts in
-    /// `peer_urls` that match the wildcard.
+    /// Checks a peer's address against its certificate, and returns whether to accept the connection. A wildcard name
+    /// in the certificate stands for the hosts in `peer_urls` that match the wildcard.
     pub async fn admits(
         &self,
         certificate: &CertificateDer<'_>,

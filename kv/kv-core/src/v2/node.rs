@@ -165,7 +165,7 @@ impl Node {
         }
     }
 
-    /// Returns the node as it is reported, without children.
+    /// Converts the node to the form in which a v2 response shows it, without children.
     pub(crate) fn shown(&self, now_ms: i64) -> NodeJson {
         let is_root = self.path == "/";
         let expires = self.expires_ms != 0;

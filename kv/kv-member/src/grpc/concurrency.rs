@@ -45,7 +45,8 @@ struct QueueEntry {
     lease: i64,
     /// The revision at which the key was created.
     rev: i64,
-    /// The revision at which this call joined the queue.
+    /// The revision to report in the header for joining the queue. It equals `written` if this call created the key,
+    /// and is otherwise one less, as in etcd.
     enqueued: i64,
     /// The revision at which this call wrote the key. If the key was modified later, the client has retried its call,
     /// and the key now belongs to that retry.

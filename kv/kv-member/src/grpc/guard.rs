@@ -20,7 +20,7 @@ use crate::Core;
 
 /// The metadata key with which a client requires a member that has a leader.
 const REQUIRES: &str = "hasleader";
-/// The methods that a learner serves. Range requests must be serializable.
+/// The methods that a learner serves. Of range requests, it serves only serializable ones.
 const FOR_LEARNERS: [&str; 3] =
     ["/etcdserverpb.Maintenance/Status", "/etcdserverpb.Maintenance/Snapshot", "/etcdserverpb.KV/Range"];
 /// The number of election timeouts without a leader after which streams end. Streams do not end at once, because they
@@ -98,8 +98,8 @@ pub(super) fn has_codes_of_3_5(request: &HeaderMap) -> bool {
     request.get("client-api-version").is_some_and(|version| version == "3.4" || version == "3.5")
 }
 
-/// Changes the status code of a learner's rejection to the code that etcd 3.5 uses. etcd's client fails over to another
-/// member only if the code matches the client's own release.
+/// If the response is a learner's rejection, changes its status code to `Unavailable`, as in etcd 3.5. etcd's client
+/// fails over to another member only if it gets the code that its own release of etcd uses.
 pub(super) fn refuse_as_learner_of_3_5(response: &mut HeaderMap) {
     if Status::from_header_map(response)
         .is_some_and(|it| ErrorKind::of(&it) == Some(ErrorKind::NotSupportedForLearner))

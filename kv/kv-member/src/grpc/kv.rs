@@ -39,8 +39,8 @@ impl Kv {
     }
 }
 
-/// Runs a read. A large read first moves the worker's other tasks to another thread. For a small read, that would cost
-/// more than the read itself.
+/// Runs a read. A large read first moves the worker thread's other tasks to another thread. A small read skips this
+/// step, which would cost more than the read itself.
 fn read<T>(is_small: bool, work: impl FnOnce() -> Result<T, OpError>) -> Result<T, Status> {
     if is_small { work() } else { tokio::task::block_in_place(work) }.map_err(refused)
 }

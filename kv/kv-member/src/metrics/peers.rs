@@ -33,7 +33,7 @@ pub(crate) struct Traffic {
     send_failures: AtomicU64,
     failures_in_a_row: AtomicU64,
     disconnects: AtomicU64,
-    /// The counts of snapshots sent to the member, by result.
+    /// The numbers of successful and of failed snapshot transfers to the member, in that order.
     snapshots: [AtomicU64; 2],
     trips: Timing,
     appends: Appends,

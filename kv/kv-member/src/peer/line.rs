@@ -243,8 +243,8 @@ async fn read(
     Ok(Some((mark, buffer.split_to(length).freeze())))
 }
 
-/// Serves requests on a line until the peer closes it. The caller must already have read the first word of the greeting
-/// that opens a line.
+/// Serves requests on a line until the peer closes it. The caller must already have read `RKVLINE1`, the first eight
+/// bytes of the line's greeting.
 pub(crate) async fn serve(
     answering: &PeerService,
     mut wire: impl AsyncRead + AsyncWrite + Unpin,

@@ -16,7 +16,7 @@ const MAX_MESSAGE: usize = 512 << 20;
 /// A function that transforms one encoded message.
 pub(super) type Edit = Box<dyn Fn(Bytes) -> Result<Vec<u8>, Status> + Send>;
 
-/// Returns an edit of messages of one type.
+/// Returns an edit that decodes a message as `M`, applies `change` to it, and encodes it again.
 pub(super) fn edit<M: Message + Default>(change: impl Fn(&mut M) + Send + 'static) -> Edit {
     Box::new(move |bytes| {
         let mut message = M::decode(bytes).map_err(|error| Status::invalid_argument(error.to_string()))?;

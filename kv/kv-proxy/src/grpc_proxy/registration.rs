@@ -84,7 +84,7 @@ impl Registration {
         Err(lease.lost().await.into())
     }
 
-    /// Returns the edit that puts the proxies into a list of members.
+    /// Returns the edit that replaces the members in a `MemberList` response with the proxies.
     pub(super) async fn member_list(&self) -> Result<Edit, Status> {
         let endpoints = match &self.prefix {
             None => vec![self.own.clone()],

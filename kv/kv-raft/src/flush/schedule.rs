@@ -6,15 +6,15 @@ use tokio::time::Instant;
 
 use crate::{Options, tuning::Tuning};
 
-/// The minimum number of stored entries that a purge by size leaves in the log.
+/// The minimum number of already stored entries that stay in the log when it is purged to meet its size limit.
 const MIN_KEPT: u64 = 100;
 /// The size of unstored changes at which the state is stored, regardless of their age and number.
 const MAX_UNSTORED_BYTES: u64 = 64 << 20;
 /// The number of unstored records that counts as a burst of writes. The burst ends, and the heap is trimmed, when the
 /// number of unstored records falls below a tenth of this.
 const BURST: usize = 1_000;
-/// The total size below which changes wait for the quiet interval before they are stored. Such small changes are not
-/// worth the syncs that storing takes.
+/// The total size below which unstored changes wait for the longer `quiet_interval`, instead of `flush_interval`,
+/// before they are stored. Such small changes are not worth the syncs that storing takes.
 const QUIET_BYTES: u64 = 32 << 10;
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
@@ -51,7 +51,7 @@ pub(super) struct Backlog {
 #[derive(Clone, Copy)]
 pub(super) struct LogSize {
     pub(super) bytes: u64,
-    /// The number of the oldest entry that fits into `Options::kept_bytes`.
+    /// The WAL number of the oldest entry that remains if the log is cut down to `Options::kept_bytes`.
     pub(super) oldest_kept: u64,
     /// The size of the state, which a snapshot would transfer instead of the log.
     pub(super) state_bytes: u64,

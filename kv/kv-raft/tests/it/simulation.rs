@@ -424,8 +424,9 @@ fn a_leader_that_restarts_remembers_what_it_committed() {
     }
 }
 
-/// A write is acknowledged after a quorum that excludes the leader has synced it. All members then lose power, and the
-/// old leader, which lacks the write, restarts first.
+/// Runs the following scenario, and fails if the history is not linearizable. A write is acknowledged once the two
+/// followers have synced it, before the slow leader has. All members then lose power, and the old leader, which lacks
+/// the write, restarts first.
 async fn a_slow_leader_loses_power(restore_leader: bool, seed: u64) -> Result<(), String> {
     let mut cluster = Cluster::start(3, seed, Options { restore_leader, ..options() }).await;
     let history = History::default();

@@ -57,9 +57,9 @@ pub(super) fn open_state(dir: &Path, log: &LogStore) -> Result<(Arc<RedbStore>, 
     Ok((store, machine))
 }
 
-/// Fails if this member has lost its log and is the cluster's only member. Call this when the log is empty. If the
-/// state nevertheless lists a member, the log must have been lost. In a larger cluster the check passes, because the
-/// peers reject the member instead.
+/// Refuses to start the only member of a cluster if it has lost its log. Call this when the log is empty: if the state
+/// already lists members, the log must have been lost. A member of a larger cluster passes this check, because its
+/// peers will reject it instead.
 pub(super) fn refuse_lost_log(view: &View, wal_dir: &Path) -> Result<(), ServerError> {
     if view.members().map_err(ServerError::StateContent)?.len() != 1 {
         return Ok(());

@@ -318,7 +318,7 @@ async fn remove(client: &Client, format: Format, key: &str, fields: Fields) -> O
     print_change(format, &answer, is_dir)
 }
 
-/// A sequence of changes to keys. Changes to directories themselves are skipped.
+/// A watch that yields one key change at a time by long polling. Changes to directories themselves are skipped.
 struct Watch<'c> {
     client: &'c Client,
     path: String,

@@ -38,7 +38,8 @@ pub(crate) fn answer_lengths(name: &str) -> impl Iterator<Item = usize> {
     blocks(&text.unwrap_or_default()).into_iter().map(length).chain(std::iter::repeat(0))
 }
 
-/// Runs a script against kvd and compares the responses, or records etcd's responses.
+/// Runs a script against kvd and compares the responses with the recorded ones, of which there must be at least
+/// `least`. If `KV_RECORD` is set, records the responses of the etcd program `reference` instead.
 pub(crate) fn check_script(name: &str, reference: &str, least: usize, run: impl Fn(&str) -> Vec<Block>) {
     let path = recorded(name);
     if std::env::var_os("KV_RECORD").is_some() {

@@ -164,8 +164,8 @@ fn kill_all_but(left: usize, members: &mut [Member]) {
     members.iter_mut().enumerate().filter(|(at, _)| *at != left).for_each(|(_, member)| member.kill());
 }
 
-/// Checks that a partitioned leader renews no lease. Its successor could expire the lease while the owner still relies
-/// on it.
+/// Checks that a partitioned leader renews no lease. If it did, the lease's owner would keep relying on a lease that
+/// the new leader could expire.
 async fn renews_nothing_alone(program: &str) {
     let dir = tempfile::tempdir().expect("temporary directory");
     let mut members = tokio::task::block_in_place(|| three(program, dir.path()));

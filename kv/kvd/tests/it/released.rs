@@ -15,7 +15,7 @@ use crate::{
 const RELEASES: [&str; 4] = ["099d3b7", "8b7df3c8", "b5a5d753", "25b80520"];
 const LIMIT: Duration = Duration::from_secs(30);
 
-/// Calls `check` once for each release, with the argument `RELEASE/NAME`, where `NAME` is the archive `name`.
+/// Calls `check` once for each release, with the relative path of that release's archive `name`: `RELEASE/NAME`.
 fn of_each_release(name: &'static str, check: fn(&str)) {
     alone(move || RELEASES.iter().for_each(|release| check(&format!("{release}/{name}"))));
 }
@@ -109,7 +109,7 @@ async fn history(client: &Client, from: i64, to: i64) -> Value {
     json!(events)
 }
 
-/// The nodes of the v2 tree by path.
+/// Adds a v2 node and all its descendants to `found`, keyed by path.
 fn nodes(node: &Value, found: &mut Map<String, Value>) {
     let mut seen = json!({ "expires": node.get("expiration").is_some() });
     for name in ["dir", "value", "createdIndex", "modifiedIndex"] {

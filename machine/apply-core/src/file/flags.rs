@@ -42,7 +42,7 @@ pub fn is_secret(flag: &Arg) -> bool {
     !is_switch(flag) && is_secret_key(key(flag))
 }
 
-/// Returns whether the flag with this key, which takes a value, holds a secret.
+/// Returns whether the flag with this key holds a secret. The flag is assumed to take a value.
 pub fn is_secret_key(key: &str) -> bool {
     SECRET_ENDINGS.iter().any(|ending| key.ends_with(ending))
 }

@@ -113,7 +113,7 @@ pub struct User {
     pub namespace: Option<String>,
 }
 
-/// Reads the bytes of a file. The error has no file name.
+/// Parses the contents of a cluster file. An error does not include the file's name.
 pub fn parse(bytes: &[u8], host: &dyn Host) -> Result<File> {
     let text = text_input::decode(bytes).map_err(|error| Place::default().error(error.to_string()))?;
     let root = yaml::parse(&text)?;

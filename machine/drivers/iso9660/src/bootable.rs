@@ -135,8 +135,8 @@ fn link_grub(image: &mut [u8], loader: &[u8], sector: usize) {
 }
 
 /// Writes the partition table. Some BIOSes boot a disk only if it has an active partition, so the table has an active
-/// partition that spans the whole image. That partition has no type, because it overlaps the EFI partition and UEFI
-/// refuses overlapping partitions.
+/// partition that spans the whole image. That partition overlaps the EFI partition, which UEFI would refuse, so it is
+/// given type 0 (unused).
 fn write_partitions(image: &mut [u8], efi_start: usize, efi_sectors: usize) {
     let partitions = [(0x80, 0, 0, image.len() / DISK_SECTOR), (0, EFI, efi_start, efi_sectors)];
     put(image, 440, b"RMCH");

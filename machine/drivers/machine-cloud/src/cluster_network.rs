@@ -119,8 +119,8 @@ impl ClusterNetwork {
         })?)
     }
 
-    /// Checks that the network may be created. Call this when the provider does not list the network. Fails if a fully
-    /// created machine already belongs to the network, because the network is then in another account or was deleted.
+    /// Checks that a network which the provider does not list may be created. Fails if a fully created machine already
+    /// belongs to the network. In that case the network is not new: it is in another account, or was deleted.
     pub fn check_is_new(&self, machine: &MachineDir) -> Result<(), DriverError> {
         let Some(user) = self.other_members(machine)?.into_iter().next() else { return Ok(()) };
         Err(DriverError::check(format!(
@@ -132,7 +132,7 @@ impl ClusterNetwork {
         )))
     }
 
-    /// The other machines that were created in the network, without those whose `create` has not finished.
+    /// Returns the other machines in the network whose `create` has finished.
     pub fn other_members(&self, machine: &MachineDir) -> Result<Vec<MachineName>, DriverError> {
         let store = main_store(machine)?;
         let mut names = self.other_users(machine)?;
@@ -150,8 +150,8 @@ impl ClusterNetwork {
         ));
     }
 
-    /// Returns whether the machine is one of several leftover machines in this network. `gc` removes them one by one,
-    /// and those not yet removed still need the firewall.
+    /// Returns whether the machine is one of several machines in this network that are waiting for `gc`. The firewall
+    /// is then still needed by the others, because `gc` removes the machines one by one.
     fn is_one_of_several_leftovers(&self, machine: &MachineDir) -> Result<bool, DriverError> {
         let leftovers = main_store(machine)?
             .leftovers()

@@ -38,7 +38,7 @@ pub trait Provider: Send {
     /// Requests a change of state, once. The caller retries and waits.
     fn power(&self, call: &Call<'_>, machine: &MachineDir, server: &Server, power: Power) -> ApiResult<()>;
 
-    /// Reboots the server. `false` means that it must be stopped and started instead.
+    /// Reboots the server. Returns `false` if the caller must stop and start the server instead.
     fn reboot(&self, _call: &Call<'_>, _machine: &MachineDir) -> ApiResult<bool> {
         Ok(false)
     }
@@ -76,8 +76,8 @@ pub trait Provider: Send {
         Ok(None)
     }
 
-    /// Returns whether the account lists any resource of the machine. A provider may skip this check if its credentials
-    /// are stored with the machine, because it then always uses the right account.
+    /// Returns whether the account lists any resource of the machine. If the credentials are stored with the machine,
+    /// the account is always the right one, so the provider may return true without checking.
     fn knows(&self, _call: &Call<'_>, _machine: &MachineDir) -> ApiResult<bool> {
         Ok(true)
     }

@@ -67,8 +67,8 @@ impl<'a> Ebs<'a> {
         self.api.call.retry(|| self.send(&request)?.field("SnapshotId"))
     }
 
-    /// Sends the blocks and completes the snapshot. The snapshot's state at EC2 shows whether EBS has accepted the
-    /// blocks.
+    /// Sends the blocks and completes the snapshot. To learn whether EBS has accepted the blocks, the caller must then
+    /// check the snapshot's state at EC2.
     pub(crate) fn write(&self, snapshot: &str, disk: &MemoryDisk) -> ApiResult<()> {
         let blocks = disk.written_blocks(BLOCK);
         let mut digests = Vec::new();
@@ -150,8 +150,9 @@ fn next_batch_size(last_size: usize, took: Duration) -> usize {
     usize::try_from(fitting).unwrap_or(usize::MAX).clamp(1, MAX_CONNECTIONS)
 }
 
-/// Derives the EBS endpoint from the EC2 endpoint. At AWS, each service has its own host. An EC2 endpoint outside AWS
-/// is expected to serve EBS too, so that requests meant for that endpoint never go to AWS.
+/// Derives the EBS endpoint from the EC2 endpoint. If the EC2 endpoint is at AWS, returns the region's EBS host. Any
+/// other EC2 endpoint is expected to serve EBS too and is returned unchanged, so that its users' requests never go to
+/// AWS.
 fn endpoint_beside(ec2: &str, region: &str) -> String {
     let is_aws = |host: &str| host.contains(".amazonaws.") || host.ends_with(".api.aws");
     if Url::parse(ec2).is_ok_and(|url| url.host_str().is_some_and(is_aws)) {

@@ -59,8 +59,9 @@ fn ubuntu_owner(region: &str) -> &'static str {
     }
 }
 
-/// Returns the instance type's architecture. If EC2 does not report it, for example because the IAM policy was written
-/// for an earlier release, the architecture is inferred from the type's name.
+/// Returns the instance type's architecture. If EC2 does not report it, it is inferred from the type's name. This
+/// happens, for example, if the IAM policy was written for an earlier release and does not allow
+/// `DescribeInstanceTypes`.
 pub(crate) fn architecture(api: &Api<'_>) -> ApiResult<Arch> {
     let region = &api.settings.region;
     let name = &api.settings.instance_type;

@@ -1,4 +1,4 @@
-//! The driver's client with an asynchronous interface, for users of this library.
+//! An asynchronous wrapper around the driver's blocking API client, for programs that use this crate as a library.
 
 use std::time::Duration;
 
