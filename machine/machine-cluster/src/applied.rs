@@ -13,8 +13,8 @@ use crate::connection::{self, Connection};
 /// The key prefix for the digests of stacks, by stack name. Losing a digest is harmless: the stack is merely deployed
 /// once more.
 pub const STACKS: &str = "/_rmachine/apply/stacks/";
-/// The key prefix for each machine's options, by machine id. The options are stored for workstations that did not
-/// create the machine.
+/// The key prefix for each machine's options, by machine id. They are stored in the cluster so that workstations other
+/// than the one that created the machine can read them.
 pub const MACHINES: &str = "/_rmachine/apply/machines/";
 
 /// A connection to a cluster's store.

@@ -64,7 +64,7 @@ pub(crate) fn lock_keys(directory: &Path) -> Result<File, Failure> {
     lock.map_err(|error| Failure::because(format!("could not lock {}", directory.display()), &error))
 }
 
-/// Copies the CA that more than half of these machines have.
+/// Copies the cluster's new CA to this workstation. More than half of `machines` must have that CA.
 pub(crate) fn copy(context: &Context, cluster: &MachineName, machines: &[Machine]) -> Result<(), Failure> {
     let directory = context.store.cluster(cluster);
     if keys::is_login(&directory) {

@@ -44,8 +44,8 @@ pub fn find(context: &Context, name: &MachineName) -> Result<Option<Cluster>, Fa
     })
 }
 
-/// Fails if a cluster's former CAs remain without its record, as they do after a logout. This keeps a repeated
-/// `cluster rm` from deleting keys that older backups need.
+/// Fails if this workstation has a cluster's former CAs but no record of the cluster, which is the state after a
+/// logout. The check keeps a second `cluster rm` from deleting those CAs, whose keys older backups need.
 pub fn reject_logged_out(context: &Context, name: &MachineName) -> Result<(), Failure> {
     let former_cas = context.store.cluster(name).join(crate::keyring::FORMER);
     if machine_store::is_there(&file(context, name))? || !machine_store::is_there(&former_cas)? {
@@ -55,7 +55,8 @@ pub fn reject_logged_out(context: &Context, name: &MachineName) -> Result<(), Fa
         .hint(format!("if you no longer need its older backups, delete {}", former_cas.display())))
 }
 
-/// Fails if a newer release wrote the cluster's record, whose other fields may then differ.
+/// Fails if a newer release of rmachine wrote the cluster's record. Only the version is read, because the other fields
+/// may have changed in that release.
 pub fn reject_newer(context: &Context, name: &MachineName) -> Result<(), Failure> {
     let bytes = std::fs::read(file(context, name)).unwrap_or_default();
     let record: serde_json::Value = serde_json::from_slice(&bytes).unwrap_or_default();

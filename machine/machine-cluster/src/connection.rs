@@ -1,4 +1,5 @@
-//! A blocking connection to whichever member of a cluster's store serves first. Members that are down cause no delay.
+//! A blocking connection to a cluster's store. All members are tried at once and the first that can serve requests is
+//! used, so members that are down cause no delay.
 //!
 //! A TCP probe distinguishes a slow member from a machine that is off, because the kernel accepts a connection however
 //! busy the daemon is. A slow member gets the whole timeout, and a machine that is off gets only a short timeout.

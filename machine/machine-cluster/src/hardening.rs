@@ -77,7 +77,7 @@ pub fn harden(context: &Context, cluster: &MachineName) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Returns the keys that a hardened cluster has and this cluster lacks.
+/// Returns the kv keys that a hardened cluster has and this cluster lacks. Each key turns on one restriction.
 fn missing(store: &Connection, applications: &Applications<'_>) -> Result<BTreeSet<String>, Failure> {
     let in_use = applications.list()?.into_iter().filter(|(_, state)| *state != State::Revoked);
     let prefixes = in_use.map(|(record, _)| format!("{CLOSED_PREFIXES}{}", record.prefix));

@@ -57,9 +57,9 @@ impl Reports {
         reports
     }
 
-    /// Adds the problems reported by the engine of each running machine. Also adds the health reports of workers that
-    /// joined by themselves. The fleetd of such a worker can be reached only through the fleet. The store must have a
-    /// leader.
+    /// Adds problems from two more sources. One is the engine of each running machine that has no problem listed yet.
+    /// The other is the health report of each worker that joined by itself, whose fleetd can be reached only through
+    /// the fleet. Call this only while the store has a leader.
     pub fn add_indirect(
         &mut self,
         context: &Context,

@@ -266,8 +266,8 @@ fn become_member(
     roles::save(machine, role)
 }
 
-/// Applies this network attachment to the machine and saves its record. Returns whether the machine is a local one
-/// whose network changes at its next start.
+/// Applies this network attachment to the machine and saves its record. Returns true if the machine's network will
+/// change at its next start, which is possible only for a local machine.
 pub(crate) fn attach(
     context: &Context,
     machine: &mut Machine,

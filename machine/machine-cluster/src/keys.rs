@@ -69,7 +69,8 @@ pub fn is_login(directory: &Path) -> bool {
     machine_control::credential::user(directory).is_some()
 }
 
-/// Fails if the logged-in user could create machines but could not add them to the cluster.
+/// Fails if the user's login to this cluster does not allow adding machines: the user is not an administrator, or the
+/// cluster has no machines left. Otherwise `create` would create machines that cannot join.
 pub fn check_can_admit(context: &Context, name: &MachineName) -> Result<(), Failure> {
     match users::role(&context.store.cluster(name)) {
         Some(Role::Admin) if !cluster::load(context, name)?.is_bootstrapped() => Err(Failure::new(format!(

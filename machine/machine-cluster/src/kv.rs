@@ -115,7 +115,7 @@ impl Kv {
         self.machines.iter().filter_map(|(name, _, fleet)| Some((name, fleet.as_deref()?)))
     }
 
-    /// Sends a request below `/access`.
+    /// Sends a request to fleetd's API for managing users, whose paths start with `/access`.
     pub(crate) fn call_for_users(&self, request: Request) -> Result<Value, Failure> {
         self.call_fleet_within(request, CHANGE_TIMEOUT).map_err(|error| match error {
             RequestError::Unknown { .. } => Failure::new("a manager is too old for users")

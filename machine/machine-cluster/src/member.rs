@@ -31,12 +31,12 @@ use crate::liveness::{absence, is_there};
 use crate::plan::Plan;
 use crate::{cluster, daemons, health, keys};
 
-/// The kv heartbeat interval. It is longer than etcd's 100 ms, because an emulated machine sometimes stalls for longer
-/// than that, and heartbeats are most of its idle load. The election timeout is derived from this interval, and adds to
-/// the time until a lost machine's units run elsewhere.
+/// The kv heartbeat interval. It is longer than etcd's 100 ms for two reasons: an emulated machine sometimes stalls for
+/// more than 100 ms, and heartbeats cause most of such a machine's idle load. The election timeout is derived from this
+/// interval, so a longer interval also delays moving a lost machine's units elsewhere.
 const HEARTBEAT_MS: u32 = 300;
-/// The kv heartbeat interval for machines that compete for CPUs. With the normal interval, a slow response could exceed
-/// the election timeout and count as lost.
+/// The kv heartbeat interval for machines that compete for CPUs. With the normal interval, a slow member could miss the
+/// election timeout and be considered lost.
 ///
 /// Do not raise this value. A longer interval raises kv's minimum lease duration. In an outage, the lease of fleet's
 /// scheduler would then outlast the machines' leases.
@@ -227,7 +227,8 @@ pub fn wait_until_voting(
     mark_complete(context, plan, name)
 }
 
-/// Completes the join of a manager whose kv runs, after its command was interrupted in [`wait_until_voting`].
+/// Finishes joining a manager to its cluster, after an earlier command was interrupted in [`wait_until_voting`]. The
+/// manager's kv must be running.
 pub fn finish_joining(context: &Context, cluster: &MachineName, machine: &Machine) -> Result<(), Failure> {
     let name = &machine.record.name;
     let plan = Plan::of_one(cluster, name, Entry::Join, MemberRole::Manager);

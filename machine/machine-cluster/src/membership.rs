@@ -184,7 +184,7 @@ impl Departure {
         &self.machines
     }
 
-    /// Returns whether the store continues to serve other machines.
+    /// Returns whether the cluster's store has a majority, and will still have members after these machines have left.
     pub(crate) fn has_others(&self) -> bool {
         !self.silently
     }

@@ -22,7 +22,7 @@ use crate::{cluster, discovery, keyring, keys};
 pub struct Plan {
     pub name: MachineName,
     pub(crate) entries: BTreeMap<MachineName, Entry>,
-    /// The new machines that get neither a member of the store nor the CA's key.
+    /// The new machines that join as workers. They run no store member, and do not get the CA's key.
     workers: Vec<MachineName>,
     /// The addresses that a discovery list gives to the initial members.
     pub(crate) listed: Vec<Ipv4Addr>,
@@ -36,8 +36,9 @@ pub struct Plan {
     _announced: Vec<Lock>,
     /// Whether this command creates the cluster.
     is_new: bool,
-    /// The number of initial members that must run before any of them can serve. It is 0 unless this command creates
-    /// all initial members without using a discovery service.
+    /// The number of initial members that must run before any of them can serve, which is a majority of them. It is 0
+    /// if this command does not know all the initial members: another command creates some of them, or they come
+    /// through a discovery service. It is also 0 for an existing cluster.
     needed: usize,
     /// Machines of this command that failed so far.
     failed: Mutex<BTreeSet<MachineName>>,
@@ -48,7 +49,8 @@ impl Plan {
         if self.workers.contains(name) { MemberRole::Worker } else { MemberRole::Manager }
     }
 
-    /// Notifies the other machines of this command that this one has failed.
+    /// Records that this machine has failed, so that the command's other machines can stop waiting if a majority has
+    /// become impossible.
     pub fn note_failure(&self, name: &MachineName) {
         self.failed.lock().unwrap_or_else(PoisonError::into_inner).insert(name.clone());
     }

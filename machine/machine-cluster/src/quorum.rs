@@ -131,10 +131,11 @@ pub fn no_majority(quorum: &Quorum) -> Failure {
     Failure::new(quorum.to_string()).hint(quorum.advice())
 }
 
-/// Applies `work` to each machine. `work` is an operation that stops the machine for a while.
+/// Applies `work`, an operation that stops a machine for a while, to each machine.
 ///
-/// If a cluster keeps its majority whichever single machine stops, its machines are handled one at a time. Otherwise
-/// they are handled in parallel. If the remaining members would then lose their majority, the user must confirm first.
+/// A cluster's machines are handled one at a time if the cluster keeps its majority while any one of them is stopped.
+/// Otherwise they are handled in parallel, and the user must confirm first if that would leave the other members
+/// without a majority.
 ///
 /// Returns once all previously serving members serve again, so that the next command can stop another member.
 pub fn in_turns(

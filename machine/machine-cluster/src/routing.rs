@@ -59,9 +59,9 @@ impl PeerAddress {
     }
 }
 
-/// Returns the `--cluster-address` to use. By default, machines use the cluster's private network, unless the cluster
-/// began with other addresses. Fails if the members use that network and the machine is outside it, because the machine
-/// could not reach them.
+/// Returns the `--cluster-address` to use for a joining machine: `flag` if it is given, or else the machine's address
+/// on the cluster's private network. Returns `None` if there is no flag and the cluster does not use such a network.
+/// Fails if the machine would not be on the same private network as the members, because it could not reach them.
 pub fn address_in(
     context: &Context,
     cluster: &Cluster,

@@ -30,8 +30,8 @@ use crate::connection::{ConnectError, Connection, TIMEOUT};
 use crate::{kv, moved, roster, users};
 
 const KEY: &str = "/_rmachine/cluster/lock";
-/// The local lock file in a cluster's directory. It records the lock's lease. If a command is killed, the next command
-/// therefore need not wait for that lease to expire.
+/// The local lock file in a cluster's directory. It records the kv lease of the cluster-wide lock, so that after a
+/// command is killed, the next command need not wait for that lease to expire.
 const FILE: &str = "turn.lock";
 const TTL: Duration = Duration::from_secs(60);
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(5);
@@ -45,7 +45,8 @@ const WAIT_TIMEOUT: Duration = Duration::from_secs(1800);
 /// The locks of this process, which its threads and nested commands share.
 static HELD: Mutex<BTreeMap<MachineName, Weak<Keeper>>> = Mutex::new(BTreeMap::new());
 
-/// A guard that holds the lock. Dropping it publishes the changes to the cluster's machines.
+/// A guard that holds the cluster-wide lock. Dropping it publishes this workstation's changes to the cluster's machine
+/// list.
 #[must_use]
 pub struct Turn<'a> {
     context: &'a Context,

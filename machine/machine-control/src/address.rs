@@ -44,7 +44,8 @@ pub fn has_moved(machine: &Machine) -> bool {
     can_move(machine) && machine.driver.address().is_some_and(lacks)
 }
 
-/// Returns whether a provider or a router chooses the address that the engine's certificate names.
+/// Returns whether the machine's address, which the engine's certificate names, can change because a provider or a
+/// router assigns it.
 pub fn can_move(machine: &Machine) -> bool {
     let is_remote = machine.kind.hypervisor().is_none() && machine.kind.info().scope == Scope::Machine;
     let is_adopted = stored(machine).is_some() && !machine.driver.has_own_engine();

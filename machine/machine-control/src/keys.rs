@@ -145,7 +145,8 @@ pub fn own_keys(context: &Context, machine: &Machine) -> Result<MachineKeys, Fai
     Ok(MachineKeys { ca: ca.cert, server, ssh_host_key: host.private, ssh_authorized_key: login.public })
 }
 
-/// The keys that a client needs for a machine which generates its other keys itself.
+/// The CA certificate and the public ssh key with which a machine admits this workstation. They are for a machine that
+/// generates its other keys itself.
 #[non_exhaustive]
 pub struct LoginKeys {
     pub ca: String,

@@ -90,7 +90,7 @@ impl Machine {
         })?)
     }
 
-    /// Removes everything of the machine outside its directory.
+    /// Makes the driver remove the machine's resources, such as its server or process. The machine's directory stays.
     pub fn remove_resources(&mut self, cancel: &Cancel) -> Result<(), Failure> {
         let observer = &Printer::new(&self.record.name);
         Ok(self.driver.remove(&Session { place: &self.place, observer, cancel, ready_limit: READY_LIMIT })?)
@@ -160,7 +160,7 @@ pub fn directory(store: &Store, name: &MachineName, id: Uuid) -> MachineDir {
     MachineDir { store: store.root().to_owned(), dir: store.machine(name), name: name.clone(), id }
 }
 
-/// Parses a command-line argument as the name of a machine that may exist.
+/// Parses a command-line argument as a machine's name. An invalid name is reported as a machine that does not exist.
 pub fn known(word: &str) -> Result<MachineName, Failure> {
     // No machine can have an invalid name, so report that the machine does not exist.
     word.parse().map_err(|_| machine_store::StoreError::NoMachine(word.to_owned()).into())

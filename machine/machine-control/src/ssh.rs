@@ -78,8 +78,8 @@ pub fn current_key_path(machine: &Machine) -> Result<PathBuf, Failure> {
     key_path(machine)
 }
 
-/// Pins the host key that the first connection sees. docker-machine accepts any host key, whereas later connections
-/// here require the pinned key.
+/// Connects to the machine and pins the host key that it presents, so that later connections require that key.
+/// docker-machine, in contrast, always accepts any host key.
 fn pin(name: &MachineName, target: &Target, known_hosts: &Path) -> Result<(), Failure> {
     let runtime = runtime()?;
     let seen = runtime.block_on(async {

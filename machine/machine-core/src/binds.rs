@@ -48,7 +48,8 @@ pub struct Bind {
     pub read_only: bool,
     /// What happens if the source does not exist.
     pub if_missing: IfMissing,
-    /// The JSON pointer of the string that begins with `source`.
+    /// Where the bind is in the request's body: a JSON pointer to a string that begins with `source`, such as
+    /// `/src:/dst`.
     pointer: String,
 }
 
@@ -207,7 +208,7 @@ pub fn mounted_by(entry: &Value) -> Vec<PathBuf> {
     paths.filter(|path| path.starts_with('/')).map(PathBuf::from).collect()
 }
 
-/// Returns whether one of these paths of the machine is in the share.
+/// Returns whether any of the `mounted` paths is at or below the share's mount point on the machine.
 #[must_use]
 pub fn is_used(share: &Directory, mounted: &[PathBuf]) -> bool {
     mounted.iter().any(|path| path.starts_with(Path::new(&share.target)))

@@ -216,7 +216,8 @@ pub fn check_target(target: &Path, user: &str) -> Result<(), String> {
     Ok(())
 }
 
-/// Checks whether a machine may see a directory. Both paths are free of symbolic links.
+/// Checks that `source` may be shared with a machine: it must be neither `/` nor inside `store`. The caller must
+/// already have resolved the symbolic links in both paths.
 ///
 /// # Errors
 /// A message that says what the share would expose.

@@ -250,7 +250,7 @@ pub trait Driver: Send {
         Err(DriverError::unsupported(self.name(), "images"))
     }
 
-    /// Returns the machine's current resources, and its resources from the next start on.
+    /// Returns the machine's current resources, and the resources that it will have after its next start.
     fn resources(&self) -> Result<(Resources, Resources), DriverError> {
         Err(DriverError::missing_feature(self.name(), "memory or disk that rmachine could change"))
     }

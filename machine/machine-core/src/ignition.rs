@@ -163,8 +163,9 @@ pub fn set_contents(config: &mut Value, path: &str, contents: &str) {
     }
 }
 
-/// Adds `flag=value` or `--flag=value` in daemon.json's spelling. Unknown flags are passed on for the engine to reject.
-/// rmachine checks flags when it creates a machine, but a record may be older than that check.
+/// Translates an engine flag, written as `flag=value` or `--flag=value`, into a daemon.json setting and adds it to
+/// `config`. An unknown flag is passed on for the engine to reject. rmachine checks flags when it creates a machine,
+/// but a record may be older than that check.
 fn add_flag(config: &mut Map<String, Value>, text: &str) {
     let text = text.trim_start_matches("--");
     let (name, value) = text.split_once('=').map_or((text, None), |(name, value)| (name, Some(value)));

@@ -72,7 +72,7 @@ impl fmt::Display for MachinePort {
     }
 }
 
-/// Returns [`bindings_of_list`] with one address for each port.
+/// Like [`bindings_of_list`], but keeps only one address for each port.
 #[deprecated(note = "use `bindings_of_list`")]
 #[doc(hidden)]
 #[must_use]
@@ -100,7 +100,7 @@ pub fn bindings_of_list(containers: &Value) -> Bindings {
     all
 }
 
-/// Returns [`bindings_of_request`] with one address for each port.
+/// Like [`bindings_of_request`], but keeps only one address for each port.
 #[deprecated(note = "use `bindings_of_request`")]
 #[doc(hidden)]
 #[must_use]
@@ -126,7 +126,7 @@ pub fn bindings_of_request(container: &Value) -> Bindings {
     all
 }
 
-/// Returns [`bindings_of_ingress`] with one address for each port.
+/// Like [`bindings_of_ingress`], but keeps only one address for each port.
 #[deprecated(note = "use `bindings_of_ingress`")]
 #[doc(hidden)]
 #[must_use]
@@ -146,8 +146,8 @@ pub fn bindings_of_ingress(ports: &Value) -> Bindings {
     all
 }
 
-/// Adds a port, unless it has no number or cannot be forwarded. A port that is open on all addresses needs no further
-/// binding.
+/// Adds a binding to `all`, unless its port is 0 or cannot be forwarded. A binding on all addresses takes the place of
+/// every other binding of the same port.
 fn add(all: &mut Bindings, protocol: &str, port: u16, address: &str, container: &str) {
     let protocol = match protocol {
         "tcp" => Protocol::Tcp,

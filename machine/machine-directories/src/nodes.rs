@@ -211,9 +211,9 @@ impl Nodes {
         }
     }
 
-    /// Drops an unreferenced node, and the directories that only this node kept alive. The kernel may hold a file, for
-    /// example for an inotify watch. The directories above that file then keep their nodes, even if their own lookup
-    /// counts are zero.
+    /// Drops a node if it is unreferenced, and then each parent directory that only this node kept alive. A directory
+    /// with a cached child is kept even if its own lookup count is zero. That happens when the kernel still holds the
+    /// child, for example for an inotify watch.
     pub(crate) fn collect(&mut self, id: u64) {
         let is_unused = |node: &Node| {
             matches!(node.role, Role::File | Role::Phantom)

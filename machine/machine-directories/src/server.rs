@@ -85,8 +85,9 @@ impl Server {
         self.session().tree.remove(number);
     }
 
-    /// Answers one request. The request and reply buffers may be split anywhere, and may be the machine's own memory: a
-    /// request is copied before it is parsed. Only the data of reads and writes is not copied.
+    /// Answers one request. The request and the reply may each be split across buffers at any point. The buffers may be
+    /// the machine's own memory, so the request is copied before it is parsed. The file data of reads and writes is not
+    /// copied.
     pub fn handle(&self, request: &[IoSlice<'_>], reply: &mut [IoSliceMut<'_>]) -> Handled {
         let mut message = gather(request, WRITE_HEADER);
         let is_write = Request::parse(&message).is_ok_and(|request| request.opcode == opcode::WRITE);

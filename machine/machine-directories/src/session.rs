@@ -64,7 +64,7 @@ pub(crate) struct Data<'a, 'b> {
     pub(crate) reply: &'a mut [IoSliceMut<'b>],
 }
 
-/// One mount of the machine.
+/// The server's state for one FUSE mount on the machine.
 pub(crate) struct Session {
     pub(crate) tree: Tree,
     queue: Queue,

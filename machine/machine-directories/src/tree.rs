@@ -31,7 +31,7 @@ pub(crate) enum Transport {
     Serial,
 }
 
-/// A share and the file that is at its source.
+/// A share, together with the file or directory that its path on the workstation leads to.
 #[derive(Debug)]
 pub(crate) struct Source {
     pub(crate) export: Arc<Export>,

@@ -163,7 +163,8 @@ impl Directory {
         Ok((cert.to_owned(), key.to_owned()))
     }
 
-    /// Returns what a credential plugin of kubectl prints.
+    /// Returns the administrator's certificate and key as the `ExecCredential` JSON that kubectl expects from a
+    /// credential plugin.
     pub fn exec_credential(&self) -> Result<String> {
         let (cert, key) = self.admin(OffsetDateTime::now_utc())?;
         Ok(crate::kubeconfig::exec_credential(&cert, &key))

@@ -1,5 +1,5 @@
-//! Finds the nodes and pods that need attention, each with its reason. Nodes and pods that are merely starting or
-//! stopping are not reported yet.
+//! Finds the nodes and pods that need attention, each with its reason. A pod that is merely starting or stopping is not
+//! reported until a grace period has passed.
 
 use std::time::Duration;
 

@@ -63,7 +63,7 @@ pub fn check_resources(name: &str, resources: Resources, hint: &str) -> Result<(
     Err(DriverError::check(format!("`{name}` has {has}, and Kubernetes needs at least {needed}")).hint(hint))
 }
 
-/// Refuses managers that cannot run Kubernetes. Changes nothing.
+/// Inspects the managers without changing anything, and fails if any of them cannot run Kubernetes.
 pub fn survey(managers: &[Manager], version: Version, cancel: &Cancel) -> Result<Survey> {
     let one = async |manager: &Manager| {
         let kubed = manager.connect().await?;

@@ -36,8 +36,8 @@ pub fn require_hostbox(hostbox: Option<&Path>) -> Result<(), DriverError> {
     ))
 }
 
-/// Returns `hostbox` if it is built for this architecture. Otherwise looks for the matching program beside `hostbox`,
-/// or in the checkout that built it.
+/// Returns the path of a `hostbox` program for `arch`. Tries the given path first, then the matching program beside it,
+/// and then the build in the checkout that the given path belongs to.
 pub fn hostbox_for(hostbox: Option<&Path>, arch: Arch) -> Result<PathBuf, DriverError> {
     require_hostbox(hostbox)?;
     let given = hostbox.unwrap_or(Path::new(""));

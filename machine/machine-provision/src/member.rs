@@ -8,7 +8,8 @@ use crate::install::{BIN, files};
 /// The host's environment file, which other programs use too.
 const ENVIRONMENT: &str = "/etc/environment";
 
-/// Writes the files of the cluster's part of an Ignition config.
+/// Writes each file in `config` to the host. `config` is the part of an Ignition config that makes the machine a
+/// cluster member.
 pub fn write_member_files(shell: &Shell, config: &[u8]) -> Result<(), DriverError> {
     for mut file in files(config, |_| true)? {
         if file.path == ENVIRONMENT {

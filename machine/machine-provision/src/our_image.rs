@@ -85,9 +85,9 @@ fn correct_clock(shell: &Shell, session: &Session<'_>) -> Result<(), DriverError
     Ok(())
 }
 
-/// Removes the files that the computer has already fetched from remote sources, and returns the remaining Ignition
-/// config. This applies only if `has_config` is set, which means that the computer was installed with this config. For
-/// an adopted computer, remote files stay in the config and are rejected later.
+/// Returns the Ignition config without the files that have remote sources, if `has_config` is set. That flag means that
+/// the computer was installed with this config, and so has already fetched those files. Otherwise the computer was
+/// adopted, and the remote files stay in the config and are rejected later.
 fn without_fetched_files(ignition: &[u8], has_config: bool) -> Vec<u8> {
     let Ok(mut config) = serde_json::from_slice::<serde_json::Value>(ignition) else {
         return ignition.to_vec();

@@ -19,7 +19,7 @@ const OWNER_FILE: &str = "/opt/rmachine/owner";
 /// file outlives `rm`. It shows that the host was adopted by this storage path, and not by a copy of the storage path.
 const ADOPTED: &str = "adopted";
 
-/// The basis on which a machine may be installed on a host.
+/// Why a machine may be installed on a host. This decides what happens if the host appears to have another owner.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Claim {

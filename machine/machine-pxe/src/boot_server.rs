@@ -362,8 +362,8 @@ impl BootServer {
     }
 
     /// Calls `answer` for the machine that the request names, if that machine may boot. Rejects the request if it is
-    /// known to come from another computer. A full DHCP server compares the sender with the machine's assigned address.
-    /// A DHCP proxy looks the sender up in the ARP table.
+    /// known to come from another computer. To detect that, this server compares the sender's address with the one that
+    /// it assigned to the machine. When it is only a DHCP proxy, it looks the sender up in the ARP table instead.
     fn for_machine(
         &self,
         request: &Request,

@@ -130,7 +130,8 @@ impl Question {
         self.kind == Kind::Discover || self.wanted.is_none_or(|wanted| wanted == address)
     }
 
-    /// The name of this client's firmware if it cannot start a 64-bit x86 kernel.
+    /// Returns a description of this client's firmware, such as `32-bit UEFI`, or `None` if the firmware can start a
+    /// 64-bit x86 kernel.
     #[must_use]
     pub fn foreign_firmware(&self) -> Option<&'static str> {
         // The numbers of RFC 4578 and of IANA's list that continues it.

@@ -27,8 +27,8 @@ pub(crate) fn arguments(group: &Group) -> Result<String, String> {
     Ok(arguments)
 }
 
-/// Returns the id of an installation request. Values such as `false` or `off` are not accepted as ids: the user means
-/// "no", but any new id would make the installer erase the disk.
+/// Parses the value of `install_again` as the id of a reinstallation request. Returns `None` for an invalid id, and for
+/// values such as `false` or `off`: the user means "no", but any new id would make the installer erase the disk.
 pub(crate) fn request_id(value: &Value) -> Option<String> {
     let id = value.as_str().map(str::to_owned).or_else(|| value.as_u64().map(|number| number.to_string()))?;
     let is_plain = id.len() <= 64 && id.chars().all(|c| c.is_ascii_alphanumeric() || "._-".contains(c));

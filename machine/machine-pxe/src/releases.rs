@@ -32,7 +32,8 @@ pub(crate) struct Releases {
 }
 
 impl Releases {
-    /// Returns iPXE's first script, which reports the client's architecture if several are served.
+    /// Returns iPXE's first script, which requests the machine's own boot script. The request includes the client's
+    /// architecture, unless only amd64 is served.
     pub(crate) fn first_script(&self) -> String {
         let arch = if self.by_arch.keys().all(Arch::is_amd64) { "" } else { "&arch=${buildarch}" };
         format!(
@@ -67,7 +68,8 @@ impl Releases {
     }
 }
 
-/// The name of a file or directory for this architecture.
+/// Returns the name under which a file or directory is served for this architecture: `name` itself for amd64, and
+/// otherwise `name` with a suffix such as `-arm64`.
 pub(crate) fn asset(name: &str, arch: Arch) -> String {
     if arch.is_amd64() { name.to_owned() } else { format!("{name}-{arch}") }
 }

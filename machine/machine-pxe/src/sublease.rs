@@ -33,7 +33,8 @@ struct Exchange {
     offer: Option<Packet>,
 }
 
-/// The two broadcasts that complete an exchange.
+/// The two broadcasts that complete a DHCP exchange: our acknowledgement to the client, and our request for the same
+/// address from the router.
 pub(crate) struct Grant {
     pub(crate) to_client: Vec<u8>,
     pub(crate) to_router: Vec<u8>,
@@ -52,7 +53,8 @@ impl Subleases {
         self.exchanges.insert(discover.mac, Exchange { discover, offer: None });
     }
 
-    /// Returns our own offer if `message` is the first address offer in a DHCP exchange.
+    /// If `message` is the router's first offer of an address in a tracked DHCP exchange, returns our own offer of that
+    /// address. Otherwise returns `None`.
     pub(crate) fn offer(&mut self, message: &[u8]) -> Option<Vec<u8>> {
         let offer = Packet::decode(message)?;
         let exchange = self.exchanges.get_mut(&Mac(offer.mac))?;

@@ -231,7 +231,8 @@ impl<'a> Server<'a> {
         }
     }
 
-    /// Does all work that elapsed time or new frames allow.
+    /// Does the work that is due: sends router advertisements, retransmits TFTP blocks, and advances the TCP stack and
+    /// its HTTP connections.
     fn go_on(&mut self) -> io::Result<()> {
         let now = Instant::now();
         if now.saturating_duration_since(self.advertised) >= ADVERTISE {

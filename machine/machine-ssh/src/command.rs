@@ -116,12 +116,12 @@ impl Session {
         Ok(exit)
     }
 
-    /// Runs a command without input and returns what it wrote.
+    /// Runs a command without input, and returns its exit status, stdout and stderr.
     pub async fn output(&self, command: &str) -> Result<(Exit, Vec<u8>, Vec<u8>), SshError> {
         self.output_with_input(command, &[]).await
     }
 
-    /// Runs a command with this input and returns what it wrote.
+    /// Runs a command with this input, and returns its exit status, stdout and stderr.
     pub async fn output_with_input(
         &self,
         command: &str,
@@ -130,7 +130,8 @@ impl Session {
         self.output_from(command, &mut input).await
     }
 
-    /// Runs a command with streamed input, which need not fit in memory, and returns its output.
+    /// Runs a command with streamed input, which need not fit in memory, and returns its exit status, stdout and
+    /// stderr.
     pub async fn output_from(
         &self,
         command: &str,

@@ -1,5 +1,5 @@
-//! A cluster's firewall. It applies to the droplets with the cluster's tag, filters their VPC too, and drops even
-//! outbound traffic that no rule allows.
+//! A cluster's firewall, which applies to the droplets with the cluster's tag. It also filters traffic within their
+//! VPC, and it drops any traffic that no rule allows, even outbound traffic.
 
 use machine_cloud::{ApiResult, Call, ClusterNetwork, Firewall, Owner, RuleFormat};
 use machine_core::driver::{DriverError, MachineDir};

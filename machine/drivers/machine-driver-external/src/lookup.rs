@@ -46,7 +46,7 @@ impl Program {
         DriverInfo { name: self.name, summary: self.path, scope: Scope::Machine, sizing }
     }
 
-    /// Returns the driver name that the program itself uses.
+    /// Returns the driver's name without the `plugin:` prefix, which the program itself does not know.
     pub(crate) fn own_name(self) -> &'static str {
         self.name.trim_start_matches(FORCE_PLUGIN)
     }

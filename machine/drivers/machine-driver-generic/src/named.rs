@@ -1,5 +1,5 @@
-//! Adds an architecture and an optional host name to a `generic` host. The name is stored, printed and put into the
-//! certificate, and is resolved at each use.
+//! Wraps the `generic` driver to store the host's architecture, and to accept a host name in place of an IP address.
+//! The name is stored, printed and put into the certificate, and is resolved at each use.
 
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::{Duration, Instant};

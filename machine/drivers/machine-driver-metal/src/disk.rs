@@ -72,8 +72,8 @@ fn only_fitting(disks: &[Disk]) -> Result<&Disk, String> {
 mod tests {
     use super::*;
 
-    /// Describes the choice among disks named `sda`, `sdb` and so on. The result ends in `?` if the choice needs
-    /// consent.
+    /// Runs `choose` on one disk for each word in `kinds`, named `sda`, `sdb` and so on. Returns the chosen disk's
+    /// path, followed by `?` if using it needs the user's consent, or else the start of the error message.
     fn outcome(kinds: &str, named: Option<&str>, former: Option<&str>) -> String {
         let disk = |(kind, letter)| {
             let mut disk = Disk::default();

@@ -1,4 +1,4 @@
-//! The calls of [`Driver`] for one computer.
+//! Implements [`Driver`] for one physical computer.
 
 use std::time::Duration;
 

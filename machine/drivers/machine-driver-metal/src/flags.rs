@@ -132,7 +132,8 @@ struct Position {
 }
 
 impl Position {
-    /// Returns this machine's value of a flag that needs a different value for each machine.
+    /// Picks this machine's entry from `values`, for a flag such as `--metal-mac` that takes one distinct value per
+    /// machine. Returns `None` if the flag was not given.
     fn own<T: Clone + PartialEq>(self, flag: &str, values: &[T]) -> Result<Option<T>, DriverError> {
         if values.iter().enumerate().any(|(index, value)| values[..index].contains(value)) {
             return Err(DriverError::check(format!("`{flag}` has the same value twice")));
@@ -140,7 +141,8 @@ impl Position {
         self.select(flag, values)
     }
 
-    /// Returns this machine's value of a flag for which all machines may share a single value.
+    /// Picks this machine's entry from `values`, which holds either one value per machine or a single value for all of
+    /// them. Returns `None` if the flag was not given.
     fn shared<T: Clone>(self, flag: &str, values: &[T]) -> Result<Option<T>, DriverError> {
         match values {
             [value] => Ok(Some(value.clone())),

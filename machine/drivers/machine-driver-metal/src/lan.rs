@@ -42,7 +42,7 @@ pub(crate) struct Found {
 }
 
 impl Lan {
-    /// Prepares a search for installers without offering network boot, which needs no privileges.
+    /// Prepares a search for installers. This starts no PXE server, so it needs no privileges.
     pub(crate) fn searching(store: &Path, interface: Option<&str>) -> Result<Self, DriverError> {
         let login_key = machine_provision::installer::public_key(store)?;
         Ok(Self { server: None, interface: interface.map(str::to_owned), login_key })

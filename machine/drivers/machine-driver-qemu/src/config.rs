@@ -167,12 +167,12 @@ pub struct QemuOptions {
     /// The directories of this workstation that are shared with the machine.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub directories: Vec<Directory>,
-    /// The machine's resources from its next start on, if they will change.
+    /// The resources that the machine gets at its next start, if they differ from the current ones.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub next: Option<Next>,
 }
 
-/// The resources of a machine from its next start on.
+/// The resources that a machine gets at its next start.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct Next {

@@ -88,8 +88,8 @@ pub(crate) fn connect(machine: &MachineDir, socket: &str) -> Result<Option<Qmp>,
     connect_within(machine, socket, qmp_timeout())
 }
 
-/// Connects to the control socket if the machine's guest has been started. Ends a QEMU that an interrupted command left
-/// before that point.
+/// Connects to QEMU's control socket, or returns `None` if the machine is not running. If an interrupted command
+/// started QEMU but never started its guest, terminates that QEMU and returns `None`.
 pub(crate) fn connect_if_launched(machine: &MachineDir) -> Result<Option<Qmp>, DriverError> {
     launch::kill_initialising(machine)?;
     let Some(mut qmp) = connect(machine, files::CONTROL)? else { return Ok(None) };

@@ -17,7 +17,8 @@ impl DefaultSize {
     /// The size of a machine that is one of several.
     pub(crate) const SMALL: Self = Self { memory: 1024, cpus: 1 };
 
-    /// Returns the size for a machine that replaces a local Docker.
+    /// Returns the default size for a machine that is used in place of a local Docker. It scales with this
+    /// workstation's memory and CPUs.
     pub(crate) fn on_this_workstation() -> Self {
         let cpus = std::thread::available_parallelism().map_or(1, |count| count.get() as u32);
         Self::on(workstation_os::total_memory().unwrap_or_default(), cpus)

@@ -30,7 +30,8 @@ pub(crate) enum Transport {
     Serial,
 }
 
-/// The socket in a machine's directory where the files of a directory are served.
+/// Returns the name of the socket that serves the shared directory with this number. The socket is in the machine's
+/// directory.
 #[must_use]
 pub fn socket(number: u32) -> String {
     machine_core::files::directory_socket(number)

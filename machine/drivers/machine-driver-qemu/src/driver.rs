@@ -210,7 +210,8 @@ impl QemuDriver {
         }
     }
 
-    /// Connects to QEMU if the machine is running with a serial port for each directory.
+    /// Connects to QEMU if the machine is running and shares its directories over serial ports. Returns `None` if the
+    /// machine is not running or uses virtiofs.
     fn running_with_ports(session: &Session<'_>) -> Result<Option<Qmp>, DriverError> {
         let Some(mut qmp) = Self::running(session)? else { return Ok(None) };
         Ok(file_server::is_connected(&mut qmp)?.is_none().then_some(qmp))

@@ -150,7 +150,7 @@ impl Qemu {
         QemuOptions { boot: self.qemu_boot, no_auto_ports: self.no_auto_ports, ..QemuOptions::default() }
     }
 
-    /// Validates the flags themselves.
+    /// Checks that the flags are supported, and that they name a valid network and valid ports.
     pub(crate) fn check(&self, switch: Option<&str>) -> Result<(), DriverError> {
         self.reject_unsupported()?;
         self.network(switch)?;

@@ -39,7 +39,8 @@ pub(crate) fn is_initialising(machine: &MachineDir) -> bool {
 }
 
 /// Kills a QEMU that is still initialising. Waiting for it is not enough, because it never detaches if its file server
-/// has exited. A QEMU that detaches before it is found stays alive, and answers on its sockets.
+/// has exited. If QEMU detaches before this function finds its process, it is left running, and can then be reached
+/// through its sockets.
 pub(crate) fn kill_initialising(machine: &MachineDir) -> Result<(), DriverError> {
     let deadline = Instant::now() + scaled(KILL_TIMEOUT);
     while is_initialising(machine) {

@@ -14,7 +14,7 @@ use crate::config::{Next, QemuConfig, QemuOptions, mac};
 /// memory until it is copied to the disk.
 const BESIDE_RELEASE: u64 = 96 << 20;
 
-/// Returns a machine's current resources, and its resources from the next start on.
+/// Returns a machine's current resources, and the resources that it will have after its next start.
 pub(crate) fn of(config: &QemuConfig, options: &QemuOptions) -> (Resources, Resources) {
     let now = Resources { memory: config.memory, cpus: config.cpu, disk: config.disk_size };
     let next = |next: Next| Resources { memory: next.memory, cpus: next.cpu, disk: next.disk_size };

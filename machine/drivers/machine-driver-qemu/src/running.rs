@@ -1,5 +1,6 @@
-//! A running QEMU as seen by the machine's companion process. The companion exits with QEMU, and opens and closes ports
-//! while commands work on the machine. It uses the query socket, so it blocks no command.
+//! A running QEMU as seen by the machine's companion, a background process that exits when QEMU does. The companion
+//! opens and closes port forwards while rmachine commands may be working on the machine. It uses QEMU's query socket
+//! instead of the control socket, so it does not block those commands.
 
 use std::fs::File;
 use std::net::{IpAddr, Ipv4Addr};

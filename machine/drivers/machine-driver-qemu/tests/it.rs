@@ -65,7 +65,8 @@ impl Stage {
         QemuDriver::new(config)
     }
 
-    /// Starts a machine that is not expected to get ready, and returns why it did not.
+    /// Starts a machine that is not expected to get ready. Returns the error from waiting for it, and how long that
+    /// wait took.
     fn failure(&self, mut driver: QemuDriver, ignition: &[u8], limit: Duration) -> (DriverError, Duration) {
         let cancel = Cancel::default();
         let session = Session { place: &self.place, observer: &Quiet, cancel: &cancel, ready_limit: limit };

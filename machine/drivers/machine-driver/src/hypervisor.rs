@@ -25,7 +25,7 @@ pub trait Hypervisor {
     /// The address that a running machine has on a [`LocalNetwork::Lan`].
     fn lan_address(&self, machine: &MachineDir) -> Option<IpAddr>;
 
-    /// Returns `data`, changed so that the machine uses `attachment` from its next start on.
+    /// Returns `data`, changed so that `attachment` takes effect at the machine's next start.
     fn attach(&self, data: Value, attachment: Attachment) -> Result<Value, DriverError>;
 
     /// Whether ports that containers publish are forwarded from this workstation.

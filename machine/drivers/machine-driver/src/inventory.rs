@@ -13,7 +13,8 @@ pub struct Resource {
     pub id: String,
     /// The name shown in the provider's console.
     pub name: String,
-    /// The id of the machine that owns the resource. For a shared resource, this is an id that all its machines claim.
+    /// The id of the machine that owns the resource. A resource that several machines share has an id derived from its
+    /// name instead, and each of those machines records that it uses that id.
     pub machine: Uuid,
     /// The id of the store that created it. Several workstations may share an account.
     pub store: Option<Uuid>,

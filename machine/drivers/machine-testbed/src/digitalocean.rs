@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 
 use crate::{Host, Request, Response, SECRET, Service};
 
-/// The status of a droplet that no request finds yet.
+/// The mock's internal status for a new droplet that the API does not show yet.
 const INVISIBLE: &str = "invisible";
 
 /// The state of one mock DigitalOcean account.

@@ -145,7 +145,7 @@ impl<S: Service> Mock<S> {
     }
 }
 
-/// A CA, and its certificate for loopback.
+/// Returns a new CA, and a server certificate that it has issued for the loopback address.
 fn certificates() -> (machine_pki::Pair, machine_pki::Pair) {
     let now = time::OffsetDateTime::now_utc();
     let ca = machine_pki::authority("mock", now).expect("a CA");

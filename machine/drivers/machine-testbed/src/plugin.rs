@@ -107,8 +107,8 @@ impl Plugin {
     }
 }
 
-/// Returns the encoded list of flags from the recording of a Go server. The list is the second response, with the
-/// header removed. The recorded type ids are higher than the ids that this fake's encoder uses.
+/// Returns the gob-encoded list of flags that a real Go server sent: the second recorded response, without its header.
+/// Its type ids are higher than those that this fake's encoder uses, so the two do not clash.
 fn recorded_flags() -> Option<Vec<u8>> {
     let mut bytes = hex::decode(RECORDED.lines().nth(1)?).ok()?;
     Some(bytes.split_off(usize::from(bytes[0]) + 1))

@@ -59,8 +59,8 @@ impl Fetched {
         Self::decrypt(file.display().to_string(), machine_store::read(file)?.as_slice(), key)
     }
 
-    /// Downloads the backup that the location names. If the location names no backup, downloads the newest backup
-    /// there, provided that all backups there are from one cluster.
+    /// Downloads a backup from a bucket. The bucket's location may name a single backup. Otherwise the newest backup at
+    /// that location is used, provided that all of the backups there come from the same cluster.
     pub fn from_bucket(context: &Context, bucket: &Bucket, key: &Path) -> Result<Self, Failure> {
         read_key(key)?;
         let (bucket, name) = choose(bucket)?;

@@ -135,8 +135,8 @@ fn fetch_authority(manager: &Answer, login_key: &Path) -> Result<Authority, Fail
     Ok(authority)
 }
 
-/// Saves an adopted cluster. The adoption is complete once the cluster's record has a member, and is repeated if it was
-/// interrupted before then. If the earlier attempt already wrote the record, the existing keys are kept.
+/// Saves an adopted cluster. The adoption is complete once the cluster's record has a member, so an adoption that was
+/// interrupted earlier runs again. If the interrupted attempt already wrote the record, its keys are kept.
 fn save(
     context: &Context,
     name: &MachineName,

@@ -22,7 +22,8 @@ pub fn check(context: &Context, name: &MachineName, url: &str) -> Result<(), Fai
     Ok(())
 }
 
-/// Admits a running machine, and returns the address that it joins with. `chosen` is `--cluster-address`.
+/// Checks that the discovery URL allows a running machine to join, and returns the address that it joins with. `chosen`
+/// is `--cluster-address`, and is returned unchanged if the URL is a token.
 pub fn admit(
     context: &Context,
     name: &MachineName,

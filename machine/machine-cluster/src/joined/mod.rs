@@ -110,7 +110,8 @@ pub fn remove(context: &Context, cluster: &MachineName, name: &MachineName) -> R
     Ok(())
 }
 
-/// Returns the membership of the named machine, or `None` unless it exists and joined by itself.
+/// Returns the membership of the named machine if it joined its cluster by itself. Returns `None` for any other
+/// machine, or if there is no such machine.
 pub fn membership_of(context: &Context, name: &MachineName) -> Option<Membership> {
     Membership::of(&context.store.load(name).ok()?)
 }

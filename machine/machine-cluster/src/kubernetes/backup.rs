@@ -72,8 +72,8 @@ pub(crate) fn read(backup: &Path) -> Result<Option<Vec<u8>>, Failure> {
     Ok(machine_store::is_there(&path)?.then(|| machine_store::read(&path)).transpose()?)
 }
 
-/// Returns the Kubernetes installation in the backup, unless the cluster already has that installation. If an
-/// installation is returned, the caller must [`adopt`] it.
+/// Returns the backup's Kubernetes installation, which the caller must then [`adopt`]. Returns `None` if the backup has
+/// none, or if the cluster already runs that same installation.
 pub(crate) fn check(
     context: &Context,
     name: &MachineName,

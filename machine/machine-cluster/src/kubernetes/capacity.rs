@@ -1,7 +1,8 @@
 //! Checks that this workstation is large enough for the nodes that will run on it. A shortage causes only a warning,
 //! because the nodes may just be slow.
 
-/// Returns the number of this workstation's CPUs, if it has fewer CPUs than control planes.
+/// Returns this workstation's number of CPUs if it is less than `managers`. Each manager runs a control plane, which
+/// needs a CPU.
 pub(crate) fn scarce_cpus(managers: usize) -> Option<usize> {
     std::thread::available_parallelism().ok().map(usize::from).filter(|cpus| *cpus < managers)
 }

@@ -142,8 +142,8 @@ pub fn run(context: &Context, name: &MachineName) -> Result<ExitCode, Failure> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// Returns the current API servers, or `None` when the forwarder of this port is no longer needed. Known servers keep
-/// their connections.
+/// Returns the current API servers, reusing the clients of those that are already in `known`. Returns `None` when the
+/// forwarder on `port` is no longer needed.
 fn servers(context: &Context, name: &MachineName, port: u16, known: &Servers) -> Option<Servers> {
     let directory = directory(context, name);
     directory.record().ok()?.filter(|record| record.port == port)?;

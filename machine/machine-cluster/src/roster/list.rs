@@ -93,8 +93,8 @@ impl List {
 mod tests {
     use super::*;
 
-    /// Parses machines that are written as a letter and the last digit of their address. A capital letter marks a
-    /// machine that joined by itself.
+    /// Builds entries from words such as `a1`, in which the letter names the machine and the digit selects its address.
+    /// A capital letter marks a machine that joined by itself.
     fn entries(text: &str) -> Entries {
         let entry = |word: &str| {
             let [letter, digit] = word.as_bytes().try_into().unwrap();

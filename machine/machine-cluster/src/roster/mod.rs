@@ -108,7 +108,8 @@ pub fn original_name(context: &Context, name: &MachineName) -> Option<MachineNam
     records::stored_entry(&context.store.machine(name)).map(|entry| entry.name)
 }
 
-/// Records another workstation's machine again, under its [`original_name`] if that is free by now.
+/// Deletes and recreates the local record of a machine that another workstation created. The machine gets its
+/// [`original_name`] back if that name is now free.
 pub fn record_again(context: &Context, name: &MachineName, machine: &MachineName) -> Result<(), Failure> {
     let store = Connection::open(context, name, connection::TIMEOUT)?;
     let _lock = cluster::lock(context, name)?;

@@ -1,8 +1,8 @@
-//! Translates between the entries of the list and the records in the storage path.
+//! Translates between the entries of the cluster's machine list and the records in the storage path.
 //!
-//! A machine that another workstation created gets a record with the `joined` driver, which is only a cache. The record
-//! of a machine created here holds keys and may refer to a server that costs money. A sync therefore never deletes such
-//! a record, and moves it aside only after a rotation has invalidated its keys.
+//! A machine that another workstation created gets a record with the `joined` driver, and that record is only a cache.
+//! The record of a machine created here holds keys and may refer to a server that costs money. A sync therefore never
+//! deletes such a record, and moves it aside only after a rotation has invalidated its keys.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -126,8 +126,8 @@ fn store_entry(directory: &Path, entry: &Entry) -> Result<(), Failure> {
     Ok(write_atomic(&directory.join(ENTRY), json!(entry).to_string().as_bytes(), 0o600)?)
 }
 
-/// Records that the creator's keys for a machine were replaced. Does nothing unless another workstation created the
-/// machine.
+/// If another workstation created the machine in `directory`, notes in the machine's list entry that the creator's keys
+/// have been replaced. Otherwise does nothing.
 pub(crate) fn disown(directory: &Path) -> Result<(), Failure> {
     stored_entry(directory)
         .map_or(Ok(()), |entry| store_entry(directory, &Entry { is_disowned: true, ..entry }))

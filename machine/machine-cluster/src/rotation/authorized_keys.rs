@@ -47,8 +47,8 @@ pub(super) fn edit(shell: &Shell, change: impl Fn(&[String]) -> Vec<String>) -> 
     Ok(())
 }
 
-/// Returns `lines` with an added line for each line that has the key `old`. The added line has the key `new`, with the
-/// same options.
+/// Returns `lines`, plus a copy of each line that authorises the key `old`. The copy authorises the key `new` instead,
+/// with the same options.
 pub(super) fn with_successor(lines: &[String], old: &str, new: &str) -> Vec<String> {
     let successors = lines.iter().filter_map(|line| Some(format!("{}{new}", line.split_once(old)?.0)));
     lines.iter().cloned().chain(successors.filter(|line| !lines.contains(line))).collect()

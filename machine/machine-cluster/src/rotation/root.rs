@@ -1,5 +1,5 @@
-//! Replaces the cluster's CA as `docker swarm ca --rotate` does. The new CA is created on this workstation, which can
-//! therefore reach the machines at every step without ssh.
+//! Replaces the cluster's CA as `docker swarm ca --rotate` does. The new CA is created on this workstation, so the
+//! workstation can reach the machines at every step without fetching that CA over ssh.
 
 use fleet_join::{Authority, Holder};
 use http::header::CONTENT_TYPE;

@@ -77,9 +77,9 @@ pub fn log_in(context: &Context, name: &MachineName, token: &Token, force: bool)
     Ok(user)
 }
 
-/// Checks that a user login may replace this storage path's own keys, which it holds as the cluster's creator. That is
-/// allowed only after another workstation has rotated the keys, so this fails if `manager` still has the same CA or
-/// belongs to another cluster.
+/// Checks that a storage path that created the cluster may replace its cluster keys with a user login. That is allowed
+/// only after another workstation has rotated the keys, so this fails if `manager` still has the same CA or belongs to
+/// another cluster.
 fn check_rotated(context: &Context, name: &MachineName, manager: &Manager) -> Result<(), Failure> {
     let own = CertificateDer::from_pem_file(context.store.cluster(name).join("ca.pem")).map_err(failed)?;
     if own == der(&manager.ca)? {

@@ -25,8 +25,7 @@ use crate::kv::Kv;
 use crate::quorum::require_majority;
 use crate::{cluster, joined, moved, roster};
 
-/// The file in the cluster's directory that lists the ids of removed users, as far as this workstation knows of the
-/// removals.
+/// The file in the cluster's directory that lists the ids of the users whom this workstation knows to be removed.
 const REMOVED: &str = "removed-users.json";
 /// The path that reports whether a manager has Kubernetes. Only managers whose release supports users answer it.
 const HAS_KUBERNETES: &str = "/access/kubernetes";

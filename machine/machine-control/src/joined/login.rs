@@ -117,7 +117,8 @@ async fn run_on_host(engine: &Client, command: &[&str]) -> Result<String, engine
     Ok(String::from_utf8_lossy(&output?).into_owned())
 }
 
-/// Builds an archive of links to the machine's programs and libraries.
+/// Builds the container's image: a tar archive in which `bin`, `lib` and so on are only symlinks to the machine's own
+/// directories below `/host`.
 fn image() -> io::Result<Vec<u8>> {
     let mut archive = tar::Builder::new(Vec::new());
     for directory in ["bin", "lib", "lib64", "sbin", "usr"] {

@@ -74,8 +74,8 @@ pub fn view(machine: Machine) -> Result<Machine, Failure> {
     ))
 }
 
-/// Returns a setting that would send requests to an untrusted endpoint. The trusted endpoints are the provider's own
-/// and those in `allowed`.
+/// Returns the first setting in `data` that would send requests to an untrusted endpoint, or `None` if `data` is safe.
+/// The trusted endpoints are the provider's own and those in `allowed`.
 fn other_destination<'a>(data: &'a Value, allowed: &[String]) -> Option<&'a Value> {
     let is_other = |(key, value): &(&String, &Value)| {
         let text = value.as_str().unwrap_or_default();

@@ -42,8 +42,8 @@ const MACHINE_TREES: &[&str] = &[
 const RELOCATED: &str = "/mnt/workstation";
 /// The directories inside the machine's trees that hold the user's own files.
 const USER_TREES: &[&str] = &["/run/media", "/run/user"];
-/// The system directories. Binding one of these directories itself mounts the machine's directory. Binding a path below
-/// it mounts the workstation's path in two cases: the path exists on the workstation, or its nearest existing ancestor
+/// The system directories. A bind of exactly one of these, such as `/etc`, mounts the machine's directory. A bind of a
+/// path below one of them mounts the workstation's path if that path exists, or if its nearest existing ancestor
 /// belongs to the user.
 const SYSTEM: &[&str] = &["/etc", "/lib", "/usr", "/var", "/var/lib", "/var/log"];
 
@@ -219,8 +219,9 @@ impl Workstation<'_> {
 
     /// Returns each shared directory through which a container may have created this link.
     ///
-    /// A share is ruled out if the link is older than the share, and so is every directory between the two. The
-    /// directories matter because a container could have moved a directory with an old link into place.
+    /// A shared directory is ruled out only if neither the link nor any directory between the two has changed since the
+    /// sharing began. The directories in between matter because a container could have moved a directory with an old
+    /// link into place.
     fn suspects(&self, link: &Path) -> Vec<Suspect<'_>> {
         let around = link.ancestors().skip(1).filter_map(|dir| self.exposed.get_key_value(dir));
         let is_newer = |(dir, since): &(&PathBuf, &SystemTime)| {

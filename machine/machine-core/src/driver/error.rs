@@ -62,7 +62,8 @@ impl DriverError {
         Self::new(ErrorKind::Unsupported, format!("the driver `{driver}` has no {what}"))
     }
 
-    /// Creates the error for a change that must be made at the provider.
+    /// Creates the error for a feature that the driver lacks, with a hint to make the change at the provider or on the
+    /// host instead.
     pub(super) fn missing_feature(driver: &str, what: &str) -> Self {
         Self::unsupported(driver, what)
             .hint("do it where the machine was created, at its provider or on the host itself; rmachine continues to use it")

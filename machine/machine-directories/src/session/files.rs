@@ -159,7 +159,7 @@ impl Session {
         self.tree.handles.get(&handle).map(|handle| Arc::clone(&handle.file)).ok_or(Errno::BADF)
     }
 
-    /// Changes the content of an open file.
+    /// Runs `change` on the open file with this handle, and records that the machine itself made the change.
     fn changing<T>(
         &mut self,
         handle: u64,

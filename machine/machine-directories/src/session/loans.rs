@@ -2,9 +2,11 @@
 //!
 //! The machine's kernel checks permissions against one cached owner and mode for each file, and refetches them before
 //! it denies access. When a caller with another uid (neither root nor the user) fetches them, the server reports that
-//! uid as the file's temporary owner. This module calls that a loan. Between the fetch and the check, a reply to
-//! another thread may overwrite the cached attributes. Any reply that can arrive at that moment must therefore also
-//! grant access to the temporary owner. Those replies are not cached, so `stat` does not show their attributes.
+//! uid as the file's temporary owner. This module calls that a loan.
+//!
+//! There is a race: between that fetch and the kernel's check, a reply to another thread may overwrite the cached owner
+//! and mode. Every reply that could do so therefore also grants access to the temporary owner. Such replies have a
+//! cache timeout of zero, so `stat` does not show their altered attributes.
 
 use std::collections::HashMap;
 use std::time::{Duration, Instant};

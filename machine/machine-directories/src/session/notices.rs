@@ -10,7 +10,7 @@ use crate::nodes::Name;
 use crate::wire::Reply;
 
 impl Session {
-    /// The messages for all waiting changes.
+    /// Empties the queue of changes, and returns the encoded notifications for them.
     pub(crate) fn notices_of_changes(&mut self) -> Vec<u8> {
         let mut touched = Vec::new();
         while self.first_change().is_some() {

@@ -1,10 +1,11 @@
 //! Hands changes to the machine's replaying thread, and answers that thread's system calls (see `hostos_api::changes`).
 //!
 //! The replaying thread sees the server's mirror of the kernel's cache, and its calls change only that mirror. A
-//! phantom node stands in for a file that the mirror lacks, such as an editor's deleted temporary file. Other threads
-//! always see the real files, so the kernel may learn of a change before the change is replayed. The replay is then
-//! refused if it would harm a cache entry that is already correct. When a replay is skipped, the affected names are
-//! looked up again. An event may therefore be lost, but the cache stays correct.
+//! phantom node stands in for a file that the mirror lacks, such as an editor's deleted temporary file.
+//!
+//! Other threads always see the real files, so the kernel may learn of a change before the change is replayed. If the
+//! replay would then harm a cache entry that is already correct, it is skipped and the affected names are looked up
+//! again instead. An event may therefore be lost, but the cache stays correct.
 
 use std::path::PathBuf;
 
@@ -193,7 +194,8 @@ impl Session {
         }
     }
 
-    /// Answers a lookup so that the replay can go ahead.
+    /// Answers a lookup by the replaying thread so that its system call can succeed. For example, a name whose creation
+    /// is being replayed is reported as missing.
     fn show(&mut self, request: Request<'_>, pending: &Pending, reply: &mut Reply) -> Outcome {
         let name = (request.node, { request.body }.name()?.to_owned());
         let known = self.tree.nodes.at(&name).map(|(id, node)| (id, node.role == Role::File));

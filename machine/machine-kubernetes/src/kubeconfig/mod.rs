@@ -67,7 +67,7 @@ impl Remote {
     }
 }
 
-/// Returns what a credential plugin prints for a certificate and its key.
+/// Formats a certificate and its key as the `ExecCredential` JSON that kubectl expects from a credential plugin.
 #[must_use]
 pub fn exec_credential(cert: &str, key: &str) -> String {
     let until =

@@ -25,7 +25,8 @@ impl BootServer {
         Ok(self)
     }
 
-    /// Makes this server the network's only DHCP server, for approved machines and their operating systems.
+    /// Makes this server act as the network's only DHCP server. It leases addresses from `subnet` to approved machines,
+    /// and answers both their firmware and their operating systems.
     #[must_use]
     pub fn leasing(mut self, subnet: Subnet) -> Self {
         self.subnet = Some(subnet);

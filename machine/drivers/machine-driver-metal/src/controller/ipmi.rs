@@ -20,8 +20,8 @@ pub(super) struct Ipmi<'a> {
 }
 
 impl Ipmi<'_> {
-    /// Runs `ipmitool chassis WORDS` and returns the output after the text `success`. The exit code is not enough: it
-    /// is 0 after some failures.
+    /// Runs `ipmitool chassis WORDS`, requires its output to contain the text given in `success`, and returns what
+    /// follows that text. The exit code is not enough: it is 0 after some failures.
     fn chassis(&self, words: &[&str], success: &str) -> Result<String, DriverError> {
         let address = self.address;
         let mut command = Command::new("ipmitool");

@@ -9,7 +9,7 @@ use super::{DigitalOceanMock, error, no_content, page};
 use crate::{Request, Response};
 
 impl DigitalOceanMock {
-    /// Each droplet, with the fields of its request.
+    /// Returns every droplet as JSON, including the fields of the request that created it.
     #[must_use]
     pub fn droplets(&self) -> Vec<Value> {
         self.droplets.values().map(|droplet| droplet.object.clone()).collect()

@@ -13,7 +13,7 @@ const LOCATIONS: [(&str, &str); 4] =
 const FIRST_ID: u64 = 500;
 
 impl HetznerMock {
-    /// Each server, with the fields of its request.
+    /// Returns every server as JSON, including the fields of the request that created it.
     #[must_use]
     pub fn servers(&self) -> Vec<Value> {
         self.servers.values().map(|server| server.object.clone()).collect()
