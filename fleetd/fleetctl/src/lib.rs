@@ -35,7 +35,8 @@ pub fn command() -> clap::Command {
     command_guide::guided(Cli::command(), guide::GROUPS, guide::EXAMPLES)
 }
 
-/// Rewrites the commands in a message to match how this user invokes fleetctl.
+/// Rewrites the commands in a message to match how this user invokes fleetctl. For example, `fleetctl why web` becomes
+/// `rmachine fleetctl why web` on a workstation.
 fn typed(message: &str) -> String {
     command_guide::as_called("fleetctl", message)
 }

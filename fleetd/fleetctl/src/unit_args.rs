@@ -61,7 +61,8 @@ pub(crate) fn file_content(arg: &str, name: &UnitName) -> Result<Option<UnitOpti
     if file.exists() { read_new_unit(&file, name).map(Some) } else { Ok(None) }
 }
 
-/// Formats a unit's name for a hint, with the directory that the user typed.
+/// Replaces the file name in the argument `arg` with the unit name `name`, so that a hint keeps the directory that the
+/// user typed. For example, `units/web@1` and `web@.service` give `units/web@.service`.
 pub(crate) fn beside(arg: &str, name: &str) -> String {
     Path::new(arg).with_file_name(name).display().to_string()
 }
@@ -77,9 +78,10 @@ pub(crate) fn has_own_file(instance: &str, template: &str) -> bool {
 }
 
 /// Resolves an argument to a unit, and submits the unit if the cluster lacks it. The search order is the stored unit,
-/// its file, the stored template, and the template's file. `replace` applies when the stored unit differs from its
-/// file. If `replace` lists the unit's target state, the unit is replaced. If it lists only other states, the unit
-/// stays unchanged and the result is `None`.
+/// its file, the stored template, and the template's file.
+///
+/// `replace`, if given, lists the target states in which a stored unit may be replaced by a file that differs from it.
+/// If the file differs and the unit is in another state, the unit stays unchanged and the result is `None`.
 pub(crate) async fn submitted(
     client: &Client,
     arg: &str,
@@ -149,7 +151,8 @@ async fn keep_or_replace(
 }
 
 /// Reads the local file of an existing unit, for comparison with the stored content. If the unit has no file of its
-/// own, reads its template's file.
+/// own, reads its template's file. Returns the options and the kind of file, for use in messages, or `None` if neither
+/// file exists.
 fn local_content(file: &Path, name: &UnitName) -> Result<Option<(UnitOptions, &'static str)>, CliError> {
     if file.exists() {
         return Ok(Some((read_unit(file, name)?, "unit file")));

@@ -98,7 +98,8 @@ impl<M: UnitManager> Agent<M> {
         format.guard(self.run()).await;
     }
 
-    /// Records an interruption for the machine's health report.
+    /// Records that `error` has interrupted the agent's watch of the store, so that the machine's health report shows
+    /// it. The report stays until `interruption` is cleared.
     fn note(&self, interruption: &mut Option<Interruption>, error: &dyn std::error::Error) {
         interruption.get_or_insert_with(|| self.registry.client().interruption(error)).update(error);
     }

@@ -24,7 +24,7 @@ pub(crate) enum Change {
 /// The TLS files, and their state when they were last loaded.
 #[derive(Debug)]
 pub(crate) struct Credentials {
-    /// The CA files, followed by all other files.
+    /// The CA files at index 0, and the certificate and key files at index 1.
     files: [Vec<PathBuf>; 2],
     acted: [Vec<Stamp>; 2],
     authorities: Vec<String>,

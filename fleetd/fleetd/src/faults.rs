@@ -36,7 +36,8 @@ impl Faults {
     }
 }
 
-/// Keeps `faults` current until it is cancelled. `directories` are those that the machine's work needs.
+/// Checks the disk and the unit manager periodically, and publishes any faults in `faults`. Runs until it is cancelled.
+/// The disk is checked through `directories`, which are the directories that the machine's workloads need.
 pub(crate) async fn watch(faults: watch::Sender<Faults>, directories: Vec<PathBuf>, mut units: Units) {
     // The host of a swarm's node may have no unit manager at all.
     let mut has_manager = false;

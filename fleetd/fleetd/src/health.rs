@@ -73,7 +73,7 @@ impl Checks {
 
     /// Checks that this machine still has its advertised address. Behind NAT, it is normal that no interface has the
     /// address. A missing address therefore counts as lost only if an interface once had it, or if the machine now has
-    /// a neighbouring address, as happens after a new DHCP lease.
+    /// another address in the same /24, as happens after a new DHCP lease.
     fn address(&self, address: &str) -> Option<Problem> {
         let address: IpAddr = address.parse().ok()?;
         let mut local = self.local_address.lock().expect("no holder of this lock panics");

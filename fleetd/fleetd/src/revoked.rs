@@ -28,7 +28,8 @@ pub(crate) struct Revoked {
 }
 
 impl Revoked {
-    /// Fails unless the certificate is known not to be revoked.
+    /// Checks a certificate's serial number. Fails if the certificate is revoked, or if the revocation list has never
+    /// been read and does not arrive within `FIRST_READ_TIMEOUT`.
     pub(crate) async fn check(&self, serial: &str) -> Result<(), String> {
         let mut list = self.serials.subscribe();
         if timeout(FIRST_READ_TIMEOUT, list.wait_for(Option::is_some)).await.is_err() {

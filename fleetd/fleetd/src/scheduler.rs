@@ -99,9 +99,10 @@ async fn campaign(
     }
 }
 
-/// Returns a longer TTL for the leader's lease. It is used after a lost leadership or a failed election, because an
-/// overloaded machine cannot renew a short lease in time, and would never finish a pass. The leader's lease must still
-/// expire before a machine's lease does. With the default `agent_ttl`, that limit leaves no room for an increase.
+/// Doubles the TTL of the leader's lease, up to a limit. The caller uses this after a lost leadership or a failed
+/// election, because an overloaded machine cannot renew a short lease in time, and would never finish a pass. The limit
+/// ensures that the leader's lease still expires before a machine's lease does. With the default `agent_ttl`, it leaves
+/// no room for an increase.
 fn longer_lead_ttl(ttl: Duration, agent_ttl: Duration) -> Duration {
     let limit = Duration::from_secs(agent_ttl.as_secs() / 2).clamp(LEAD_TTL, MAX_LEAD_TTL);
     limit.min(ttl * 2)

@@ -18,7 +18,8 @@ pub(crate) struct View {
     records: BTreeMap<String, MachineRecord>,
     overrides: BTreeMap<String, BTreeMap<String, String>>,
     pub(crate) draining: BTreeSet<String>,
-    /// Whether each drain is only for a restart, once the scheduler has looked that up.
+    /// For each draining machine, whether it is being drained only for a restart. A machine has no entry until the
+    /// scheduler has looked that up.
     pub(crate) is_restart: BTreeMap<String, bool>,
     assigned: BTreeMap<UnitName, (String, Assignment)>,
     /// The units whose stored assignment may be out of date.

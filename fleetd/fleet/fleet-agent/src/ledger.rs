@@ -193,7 +193,7 @@ impl Ledger {
 
     /// Records that the agent has restarted a unit whose target state is only `loaded`. The agent does that if the unit
     /// was running before an update. The record lets a rollback start the unit again even if the new version has
-    /// exited. Jobs are not recorded, since they are expected to exit.
+    /// exited. A one-shot service without `RemainAfterExit=` is not recorded, since it is expected to exit.
     ///
     /// # Errors
     /// Fails if the file cannot be written.

@@ -43,7 +43,9 @@ impl Obstacle {
         Some(self.sentence("", 1).trim_start().to_owned())
     }
 
-    /// Describes the obstacle for `count` machines, which the sentence calls `subject`.
+    /// Describes the obstacle in a sentence that starts with `subject`, as in "3 machines lack free memory". `count` is
+    /// the number of machines, which decides whether the verb is singular or plural. An obstacle that is not a property
+    /// of a machine ignores both arguments.
     fn sentence(&self, subject: &str, count: usize) -> String {
         let s = if count == 1 { "s" } else { "" };
         match self {

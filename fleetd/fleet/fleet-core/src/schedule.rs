@@ -137,7 +137,8 @@ fn size(groups: &[&ByLoad]) -> usize {
     groups.iter().map(|group| group.len()).sum()
 }
 
-/// Returns the machines to which a unit is pinned, either by machine id or by running beside a `MachineOf` peer.
+/// Returns the machines to which a unit is pinned, either by `MachineID` or by `MachineOf`. Returns `None` if the unit
+/// has neither option, or if its `MachineOf` peer has no machine.
 fn named_machines<'a>(cluster: &'a Cluster, placement: &Placement) -> Option<Vec<&'a MachineId>> {
     if placement.machine_id.is_some() {
         return Some(cluster.by_id.keys().filter(|id| placement.wants_machine(&id.0)).collect());

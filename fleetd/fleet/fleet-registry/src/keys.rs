@@ -58,8 +58,9 @@ impl Keys {
         &self.prefix
     }
 
-    /// Returns the range (first key, end) of the units, machines, schedule, states and settings. It excludes the join
-    /// keys, which workers may not read. Global units appear in it as ordinary units.
+    /// Returns the start and the exclusive end of the key range that covers the units, machines, schedule, states and
+    /// settings. The range excludes the join keys, which workers may not read. Global units appear in it as ordinary
+    /// units.
     #[must_use]
     pub fn fleet(&self) -> (String, String) {
         // `join/` and `global/` sort before `machine/`, and no prefix sorts after `unit/`. The range ends at `unit0`

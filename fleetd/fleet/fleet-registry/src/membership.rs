@@ -162,10 +162,10 @@ impl Registry {
         self.put_member(&Member { certificates, ..member }.holding(issued, now), false).await.map(drop)
     }
 
-    /// Revokes the manager certificates of a demoted machine, once the machine has presented its newest certificate as
-    /// a worker. All earlier certificates are revoked, unless they are known to be worker certificates. This cannot be
-    /// done at the time of the demotion, because the machine needs its manager certificate to request its worker
-    /// certificate.
+    /// Revokes the manager certificates of a demoted machine. This cannot be done at the time of the demotion, because
+    /// the machine needs its manager certificate to request a worker certificate. So it is done once the machine
+    /// presents its newest certificate as a worker. All its earlier certificates are then revoked, unless they are
+    /// known to be worker certificates.
     ///
     /// # Errors
     /// The store does not answer, or every attempt conflicts with a renewal.

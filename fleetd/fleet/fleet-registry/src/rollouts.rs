@@ -28,9 +28,9 @@ impl Registry {
 
     /// Writes a rollout if it is still at `revision`, and returns whether it was written.
     ///
-    /// `replacement` holds a unit's name, its new content and a flag. The same transaction replaces that unit's
-    /// content. If the unit no longer exists, nothing is written. If the flag is true, the unit's
-    /// [`Registry::previous`] content is left unchanged.
+    /// If `replacement` is given, the same transaction replaces a unit's content. The tuple holds the unit's name, its
+    /// new content, and whether to leave its [`Registry::previous`] content unchanged. If that unit no longer exists,
+    /// nothing is written.
     ///
     /// # Errors
     /// Fails if the store does not answer.

@@ -57,7 +57,8 @@ pub struct Move {
     pub unit: UnitName,
     /// The machine that the unit leaves.
     pub from: Option<String>,
-    /// The machine that gets the unit, or gets its new content or target state.
+    /// The machine that the unit is assigned to after the move, and the assignment to write. This can be the unit's
+    /// current machine, if only its content or target state changes.
     pub to: Option<(String, Assignment)>,
 }
 

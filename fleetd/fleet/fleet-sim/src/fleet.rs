@@ -112,7 +112,7 @@ impl Fleet {
         Ok(self.scheduler_on(name, connection))
     }
 
-    /// How often machines and schedulers have read and written so far.
+    /// Returns the number of reads and the number of writes that machines and schedulers have sent to the store so far.
     pub(crate) fn requests(&self) -> [u64; 2] {
         let operations: Vec<_> = self.counted.iter().flat_map(Registry::operations).collect();
         ["get", "set"].map(|kind| operations.iter().filter(|it| it.kind == kind).map(|it| it.count).sum())

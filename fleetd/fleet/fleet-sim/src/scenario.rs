@@ -27,8 +27,8 @@ pub struct Figures {
     pub all_running_s: f64,
     /// The seconds from the first submission until 10, 50, 90 and 99 percent of the units run.
     pub running_s: [f64; 4],
-    /// The store reads and writes that machines and schedulers make per unit while all units are being started. The
-    /// requests that submit the units are not counted.
+    /// The number of store reads (index 0) and writes (index 1) per unit that machines and schedulers make while all
+    /// units are being started. The requests that submit the units are not counted.
     pub requests_per_unit: [f64; 2],
     /// The CPU seconds used to start all units. Index 0 has the store's time, and index 1 has the time of the machines,
     /// the schedulers and the simulation.

@@ -11,7 +11,8 @@ pub(crate) const DEFAULT: &str = "amd64";
 /// Pairs of our name and systemd's name for each architecture.
 const NAMES: [(&str, &str); 2] = [(DEFAULT, "x86-64"), ("arm64", "arm64")];
 
-/// Normalizes a value of the `arch` metadata, which users may have spelled in their own way.
+/// Normalises a value of the `arch` metadata. `arm64` and `aarch64` become `arm64`, and any other value becomes
+/// `amd64`.
 pub(crate) fn of_machine(value: &str) -> &'static str {
     if ["arm64", "aarch64"].contains(&value) { "arm64" } else { DEFAULT }
 }

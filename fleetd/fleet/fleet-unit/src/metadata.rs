@@ -1,6 +1,6 @@
-//! A unit's requirements on a machine's metadata. With `key=value`, every key must match, and any of a key's values may
-//! match. `key>=7` and the like compare numbers, while `key!=value` and `key==value` compare strings. Every comparison
-//! must hold.
+//! A unit's requirements on a machine's metadata. Several `key=value` items with the same key are alternatives, but
+//! every key must match. `key>=7` and the like compare numbers, while `key!=value` and `key==value` compare strings.
+//! Every comparison must hold.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;

@@ -43,7 +43,7 @@ pub struct Check {
     pub(crate) is_repeated: bool,
 }
 
-/// The part of a check that is not stored. Each check begins with the default.
+/// The progress of a check that is kept only in memory. Each check begins with `Timers::default()`.
 #[derive(Debug, Default)]
 #[non_exhaustive]
 pub struct Timers {
@@ -111,8 +111,8 @@ impl Check {
         self.next(cluster, timers).map(|(unit, _)| unit.name.clone())
     }
 
-    /// Evaluates the check, which passes with warnings or fails with a reason. Each unit may take up to `limit`. `now`
-    /// is any monotonic time.
+    /// Evaluates the check. Returns `Pending` while a unit is still awaited, then `Ok` with any warnings if the check
+    /// passes, or `Err` with the reason if it fails. Each unit may take up to `limit`. `now` is any monotonic time.
     pub fn judge(
         &self,
         cluster: &Cluster,

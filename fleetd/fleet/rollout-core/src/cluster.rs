@@ -32,7 +32,8 @@ impl Cluster {
         self.states.get(name).map_or(&[], Vec::as_slice)
     }
 
-    /// Returns whether a unit is active and should stay active. A unit that a timer starts is expected to end.
+    /// Returns whether a unit is active and should stay active. The result is false for a service that a timer starts,
+    /// because such a service is expected to end.
     pub(crate) fn serves(&self, name: &str) -> bool {
         let has_timer = name
             .strip_suffix(".service")

@@ -17,7 +17,7 @@ pub(crate) enum Start {
 
 impl Start {
     /// Determines how far a unit's start has progressed. If the unit was running before the change (`ran_before`), even
-    /// an exit with status 0 is a failure, unless the unit is a job.
+    /// an exit with status 0 is a failure, unless the unit has `Type=oneshot`.
     pub(crate) fn of(cluster: &Cluster, unit: &Unit, why: &Why, ran_before: bool) -> Self {
         if unit.desired_state == TargetState::Inactive.as_str() {
             return Self::Done;

@@ -110,8 +110,8 @@ fn refuse_signing(args: &SubmittingUnits) -> Result<(), CliError> {
     Ok(())
 }
 
-/// Returns the states in which `--replace` may replace a unit, or `None` without that flag. States are ordered
-/// inactive, loaded, launched, and the result has all states up to and including `target`.
+/// Returns the states in which `--replace` may replace a unit: all states up to and including `target`, in the order
+/// inactive, loaded, launched. Returns `None` without that flag.
 fn replaceable(args: &SubmittingUnits, target: TargetState) -> Option<&'static [TargetState]> {
     let states: &[TargetState] = match target {
         TargetState::Inactive => &[TargetState::Inactive],

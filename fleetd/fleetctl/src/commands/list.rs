@@ -38,7 +38,8 @@ impl Context {
         or_dash(self.machines.by_id(id).map_or("", |machine| machine.hostname.as_str()))
     }
 
-    /// Returns fleet's columns. On a terminal, adds a name column if any of these machines has a name.
+    /// Returns `columns`, the comma-separated default columns of the original fleetctl. On a terminal, appends the
+    /// `hostname` column if any machine in `ids` has a host name.
     fn with_names<'a>(&self, columns: &str, mut ids: impl Iterator<Item = &'a str>) -> String {
         let suffix =
             if self.is_terminal && ids.any(|id| self.hostname(id) != "-") { ",hostname" } else { "" };

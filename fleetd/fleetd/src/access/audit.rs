@@ -52,7 +52,7 @@ impl Api {
         self.audit_as(&user, role, action, refusal);
     }
 
-    /// Records a request of a client whose name is not in its certificate.
+    /// Records a request under the given user name and role, rather than taking them from the client's certificate.
     pub(crate) fn audit_as(
         &self,
         user: &str,

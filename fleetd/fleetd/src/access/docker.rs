@@ -169,8 +169,8 @@ impl Person {
     }
 }
 
-/// Fills `cluster` with the swarm's overlay networks and protected resources. A service's resources are protected if
-/// the service has access to a host.
+/// Fills `cluster` with the swarm's overlay networks, and with the volumes and secrets that the role `deploy` may not
+/// use. Those are the volumes and secrets of every service that has access to a host.
 pub(crate) fn survey(cluster: &mut Surroundings, state: &State) {
     let overlays = state.networks.values().filter(|it| deploy::check_overlay(&it.spec).is_ok());
     cluster.overlays = overlays.map(|network| network.id.clone()).collect();

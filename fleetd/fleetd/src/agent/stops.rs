@@ -26,7 +26,7 @@ pub(super) struct Leaving {
     /// The stopping units, each with the time at which its stop began.
     pub(super) stopping: BTreeMap<UnitName, Instant>,
     unmounted_at: Option<Instant>,
-    /// The replaced units that ran as a dependency without being launched.
+    /// The units that were running only as a dependency of another unit when their content was replaced.
     pulled_in: BTreeSet<UnitName>,
 }
 

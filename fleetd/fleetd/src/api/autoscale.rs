@@ -19,7 +19,7 @@ const LONGEST_BODY: usize = 4096;
 const LEADER_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Api {
-    /// Scales whenever this machine leads the scheduler, until it is cancelled.
+    /// Runs the autoscaler until it is cancelled. The autoscaler acts only while this machine is the leading scheduler.
     pub(crate) async fn run_autoscaler(self) {
         self.until_not_a_worker().await;
         let control = self.node().map(|node| node.control.clone());

@@ -1,4 +1,5 @@
-//! `backups`, an extension to fleet's API: this manager's report, backups on request, and the cluster's settings.
+//! Serves `backups`, an extension to fleet's API. Its routes report on this manager's backups, request a new backup,
+//! and read or change the cluster's backup settings.
 
 use std::time::Duration;
 

@@ -61,8 +61,8 @@ pub(crate) use listen::Identity;
 pub(crate) use listen::{CONNECTIONS, bind, bind_unix, serve_tls, serve_tls_connection};
 use reply::{Reply, error};
 
-/// The error text for a removed machine. A machine that cannot reach the store stops its units when it gets this text.
-/// Earlier releases look for this exact text, so it is part of the protocol and must not change.
+/// The error text that peers send to a removed machine. A machine that cannot reach the store stops its units when it
+/// gets this text. Earlier releases look for this exact text, so it is part of the protocol and must not change.
 const NO_MEMBER: &str = "is no member of the cluster any more";
 
 /// Returns whether a peer's error response says that this machine was removed from the cluster.

@@ -51,8 +51,8 @@ impl Api {
         Ok(json(&TokenReply { worker, manager }))
     }
 
-    /// Returns the join token of a role, creating the token if it is missing. If `new` is `Some`, replaces the token
-    /// with one that has the given expiry.
+    /// Returns the join token of a role, creating the token if it is missing. If `new` is `Some(expiry)`, first
+    /// replaces the token with one that has this expiry. `Some(None)` gives a token that never expires.
     pub(crate) async fn token_of(
         &self,
         authority: &fleet_join::Authority,

@@ -166,7 +166,8 @@ impl Backups {
         }
     }
 
-    /// Records the backups on disk, and returns whether there are any.
+    /// Looks for backups on disk, passes their times to the schedule of local backups, and returns whether there are
+    /// any.
     fn find_files(&self) -> bool {
         // An error is ignored here, because the backup report shows that the directory cannot be read.
         let files = directory::list().unwrap_or_default();

@@ -13,11 +13,13 @@ use super::link::{Link, Sockets};
 use super::{Floating, loopback};
 use crate::swarm::Node;
 
-/// How often the link is looked up and the address is renewed.
+/// How often the network interface is looked up again. If this machine holds the floating address, the address's
+/// lifetime in the kernel is renewed at the same interval.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(2);
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 
-/// Runs the election until the address is no longer listed or the daemon leaves.
+/// Runs the election for `address`, until the address is no longer one of the cluster's floating addresses or the
+/// daemon shuts down.
 pub(super) async fn run(address: Ipv4Addr, floating: Arc<Floating>, node: Arc<Node>) {
     // Without the store the first check is slow, and the address of the previous daemon must not expire meanwhile.
     let _ = timeout(REFRESH_INTERVAL, floating.fitness.subscribe().wait_for(Option::is_some)).await;

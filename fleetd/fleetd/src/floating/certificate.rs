@@ -22,7 +22,7 @@ const LIFE: Duration = Duration::days(7);
 /// How long a certificate is reused. It is replaced once the clock has moved by this much in either direction.
 const REUSE: Duration = Duration::minutes(30);
 
-/// The configurations that are in use, each with the time at which its certificate was signed.
+/// The cached TLS server configuration of each floating address, with the time at which its certificate was signed.
 #[derive(Default)]
 pub(crate) struct Certificates {
     by_address: Mutex<BTreeMap<Ipv4Addr, (OffsetDateTime, Arc<ServerConfig>)>>,

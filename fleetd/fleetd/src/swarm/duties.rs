@@ -171,8 +171,8 @@ impl Node {
         Ok(())
     }
 
-    /// Resets a hosted machine's role when an administrator removes or readmits the machine. The machine's next
-    /// certificate then determines its role.
+    /// Resets a machine's swarm role when an administrator removes or readmits the machine. The machine's next
+    /// certificate then determines its role. Standalone nodes are left unchanged.
     pub(crate) async fn reset_role(&self, machine: &str) -> Result<()> {
         let cluster = &self.membership.cluster;
         if swarm_node::is_standalone(machine) {
@@ -223,7 +223,8 @@ impl Node {
         Ok(())
     }
 
-    /// Returns the role and the lifetime that the swarm specifies for a machine's next certificate.
+    /// Returns the role and the lifetime that the swarm specifies for a machine's next certificate. The role is `None`
+    /// if the swarm has assigned none, and the lifetime is `None` unless it was changed from the default.
     pub(crate) async fn certificate_terms(
         &self,
         machine: &str,

@@ -9,7 +9,7 @@ use swarm_node::{dial, voters};
 
 use super::{HANDOVER, Node, Result, core_role};
 
-/// One pass of a node.
+/// The progress of one reconciliation pass on a node.
 pub(super) struct Progress {
     pass: Pass,
     /// The node's credentials with the swarm's roots, or the new credentials once they are issued.

@@ -113,7 +113,8 @@ impl Node {
         self.change_node(machine, cluster_core::roles::EXPEL).await
     }
 
-    /// Whether a worker may submit a unit through this manager.
+    /// Checks that a worker may submit a unit through this manager. Fails if the cluster forbids that, or if the swarm
+    /// has secrets, which a unit could read.
     pub(crate) async fn permit_worker_units(&self) -> Result<()> {
         const ADVICE: &str = "run this on a manager, or with an administrator's certificate";
         ensure!(self.membership.setup.worker_units, "workers may not change units in this cluster: {ADVICE}");

@@ -166,7 +166,8 @@ impl Node {
     }
 }
 
-/// Tries the key of `docker swarm unlock`.
+/// Parses the key in a `docker swarm unlock` request, and passes it to `open`. Returns the result of `open` together
+/// with the key. Fails if the key is malformed, or if `open` rejects it by returning `None`.
 pub(super) fn unlock<T>(request: &UnlockKey, open: impl FnOnce(&Key) -> Option<T>) -> Result<(T, Key)> {
     let key = Key::parse(&request.unlock_key).ok_or_else(|| status(400, "invalid key string"))?;
     let opened =

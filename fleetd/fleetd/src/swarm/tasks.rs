@@ -42,8 +42,8 @@ impl Node {
     }
 
     /// Handles the swarm tasks at shutdown, after the agent has ended. Other nodes must not start tasks that still run
-    /// here. The node therefore either stops its tasks, or leaves them running and keeps them assigned to itself. It
-    /// always stops them if the whole machine is shutting down.
+    /// here. The node therefore either stops its tasks or, if `tasks_stay` is set, leaves them running and keeps them
+    /// assigned to itself. It always stops them if the whole machine is shutting down or its disk has failed.
     pub(super) async fn depart(&self, tasks_stay: bool) {
         if self.lacks_engine() {
             return;

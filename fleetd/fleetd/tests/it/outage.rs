@@ -56,7 +56,8 @@ fn a_killed_daemons_units_run_elsewhere_and_it_is_fenced_when_it_returns() {
     }
 }
 
-/// Asserts that the machine stopped its lost units before it started any unit.
+/// Asserts that a machine stopped all the units in `lost`, which have moved to other machines, before it started any
+/// unit.
 pub(crate) fn assert_fenced(deeds: &[Deed], lost: &[&String]) {
     let at = |what: What, unit: &str| deeds.iter().position(|deed| deed.what == what && deed.unit == unit);
     let first_start =

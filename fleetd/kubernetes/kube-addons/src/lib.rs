@@ -1,5 +1,5 @@
-//! The add-ons that users expect of a Kubernetes cluster in addition to its four programs. They run as tasks inside
-//! kubed.
+//! The add-ons that users expect of a Kubernetes cluster in addition to the API server, the controller manager, the
+//! scheduler and kubelet. The add-ons run as tasks inside kubed.
 //!
 //! Every manager runs all these tasks, without a leader: pure functions turn the caches into idempotent writes, and all
 //! managers compute the same writes. A worker writes only an annotation of its own Node.

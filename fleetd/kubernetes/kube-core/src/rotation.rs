@@ -44,7 +44,8 @@ impl Trusted {
 }
 
 impl Cluster {
-    /// Returns the value that distinguishes this installation from others.
+    /// Returns the installation's original CA certificate. It distinguishes this installation from others, even after a
+    /// rotation.
     pub(crate) fn identity(&self) -> &str {
         self.first_ca.as_ref().unwrap_or(&self.ca)
     }

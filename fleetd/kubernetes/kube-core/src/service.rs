@@ -1,8 +1,8 @@
 //! The flags, configuration files and units of Kubernetes' programs.
 //!
 //! A file `NAME.pem` holds a certificate and its key, so both change at once. The programs reload the file themselves,
-//! except for kubelet, which is restarted. Every client goes through the forwarder, so no leader loses its lease when
-//! an API server restarts.
+//! except for kubelet, which is restarted. Every program reaches the API through its node's forwarder, which picks a
+//! ready API server. A leading scheduler or controller manager therefore keeps its lease when one API server restarts.
 
 use serde_json::json;
 

@@ -56,7 +56,8 @@ fn cluster() -> (Cluster, watch::Sender<Snapshot<Service>>) {
     (Cluster::new(caches, &Settings::new("k", Version::DEFAULT)), sender)
 }
 
-/// The answer as text, with `@` for `n.svc.cluster.local`.
+/// Looks up `name` in the cluster's zone, and returns the answer as text. In both the name and the answer, `@` stands
+/// for `n.svc.cluster.local`.
 fn dig(cluster: &Cluster, name: &str, kind: u16) -> String {
     let Some(answer) = cluster.zone_answer(&name.replace('@', "n.svc.cluster.local"), kind) else {
         return "forwarded".into();

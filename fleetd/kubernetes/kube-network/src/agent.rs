@@ -30,8 +30,8 @@ impl Agent {
         Self { settings, exec_root: exec_root.to_owned(), dns_service, encrypt: false }
     }
 
-    /// Tells the engine how to connect pods. From then on, each new pod waits until [`Self::run`] has applied the pod's
-    /// policies. Pods do not wait if CNI plugins connect them. After every boot, call this before kubelet starts.
+    /// Tells the engine how to connect pods. Call this after every boot, before kubelet starts. From then on, unless
+    /// CNI plugins connect the pods, each new pod waits until [`Self::run`] has applied its network policies.
     pub fn prepare(&self) -> Result<(), Error> {
         let overhead = if self.encrypt { encryption::OVERHEAD } else { peers::OVERHEAD };
         let mut engine = crate::engine_settings(&self.settings, overhead)?;

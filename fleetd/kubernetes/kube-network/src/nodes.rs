@@ -96,7 +96,8 @@ pub(crate) fn peers(
     peers
 }
 
-/// Replaces every unencrypted route to another node with `entrance`.
+/// Replaces every unencrypted route to another node with `entrance`, which is the route into the WireGuard tunnel, or
+/// an unreachable route if there is no such tunnel.
 pub(crate) fn diverted(mut ways: Vec<(Subnet, Way)>, entrance: Way) -> Vec<(Subnet, Way)> {
     for (_, way) in ways.iter_mut().filter(|(_, way)| matches!(way, Way::Direct(_) | Way::Tunnel(_))) {
         *way = entrance;

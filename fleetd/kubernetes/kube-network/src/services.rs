@@ -217,7 +217,8 @@ fn frontends(service: &Service, port: &ServicePort, nodes: &BTreeSet<Ipv4Addr>) 
     all
 }
 
-/// Returns the source ranges that may connect to a load balancer. A list without a usable range admits no client.
+/// Returns the source ranges that may connect to a load balancer, or `None` if the Service lists none and so admits all
+/// clients. If no listed range is a valid IPv4 range, the result is an empty list, which admits no client.
 fn sources(service: &Service) -> Option<Vec<Subnet>> {
     let annotation = service.metadata.annotation("service.beta.kubernetes.io/load-balancer-source-ranges");
     let mut texts: Vec<&str> = service.spec.load_balancer_source_ranges.iter().map(String::as_str).collect();

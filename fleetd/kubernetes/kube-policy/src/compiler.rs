@@ -192,7 +192,9 @@ impl<'a> Compiler<'a> {
         }
     }
 
-    /// Returns the alternatives that match a port. A packet matches if it meets all conditions of one alternative.
+    /// Translates a policy's port into alternatives, each of which is a list of conditions. A packet matches the port
+    /// if it meets all conditions of one alternative. A named port gets one alternative for each number that pods give
+    /// to that name.
     fn alternatives(&mut self, port: &'a PolicyPort) -> Vec<Vec<Condition>> {
         let Some(protocol) = protocol_number(&port.protocol) else { return Vec::new() };
         let name = match port.ports() {

@@ -10,9 +10,10 @@ use std::ops::RangeInclusive;
 #[derive(Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Filter {
-    /// The chain for each isolated source.
+    /// Maps the address of each pod whose egress is restricted to the name of the chain that checks its packets.
     pub egress: BTreeMap<Ipv4Addr, String>,
-    /// The chain for each isolated destination.
+    /// Maps the address of each pod whose ingress is restricted to the name of the chain that checks the packets sent
+    /// to it.
     pub ingress: BTreeMap<Ipv4Addr, String>,
     pub chains: BTreeMap<String, Vec<Rule>>,
     pub sets: BTreeMap<String, Vec<Ipv4Addr>>,

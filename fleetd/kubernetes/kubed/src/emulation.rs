@@ -11,7 +11,8 @@ use std::time::Duration;
 use anyhow::{Context as _, Result};
 
 /// The timer slack on a machine with several CPUs. It equals one tick of Debian's kernel. It is shorter than the
-/// single-CPU slack, because on several CPUs, Go's scheduler sleeps while it steals work from another thread.
+/// single-CPU slack, because on several CPUs, Go's scheduler sleeps while it steals work from another thread, and the
+/// slack prolongs each such sleep.
 const SLACK_NANOSECONDS: u64 = 4_000_000;
 /// The timer slack on a machine with one CPU. It is long enough to merge the wake-ups of the hundreds of tickers in an
 /// idle control plane.

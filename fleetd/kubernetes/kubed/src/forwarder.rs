@@ -58,8 +58,9 @@ impl Forwarder {
         self.route.send_modify(|_| ());
     }
 
-    /// Switches to `server`, which must be ready. Managers start their API servers one after another, so without this
-    /// switch all managers would keep using the server that started first.
+    /// Switches to `server`, which must be ready. A manager calls this once its own API server is ready. Managers start
+    /// their API servers one after another, so without this switch they would all keep using the server that started
+    /// first.
     pub(crate) fn choose(&self, server: Ipv4Addr) {
         self.route.send_if_modified(|route| route.replace(server) != Some(server));
         self.ready.send_if_modified(|ready| !std::mem::replace(ready, true));

@@ -70,7 +70,8 @@ fn succeed(current: Option<&Settings>, mut next: Settings, view: &View) -> Resul
     Ok(next)
 }
 
-/// Returns kubed's path. Inside hostbox, the name of the link selects the program.
+/// Returns the path of the link `kubed`, beside this executable or else in `/usr/bin`. The executable's own path would
+/// not do, because it may be hostbox, a multi-call binary that selects the program by the name of the link.
 pub(crate) fn own_program() -> Result<String> {
     let program = std::env::current_exe().context("could not find kubed's own file")?.with_file_name("kubed");
     let program = [program.as_path(), Path::new("/usr/bin/kubed")]

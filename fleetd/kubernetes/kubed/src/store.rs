@@ -175,7 +175,7 @@ impl Store {
     }
 
     /// Registers `name` as the only node name of the machine `id`. A worker cannot take the name of another member,
-    /// even if that member is down. With the name, the worker would get the Secrets of that node's pods.
+    /// even if that member is down, because it would then get the Secrets of that node's pods.
     pub(crate) async fn bind(&self, name: &str, id: &str, is_manager: bool) -> Result<()> {
         let key = format!("{NODES}{name}");
         let all = self.client().get_prefix(NODES).await?.kvs;

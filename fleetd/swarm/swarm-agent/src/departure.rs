@@ -23,7 +23,8 @@ use crate::{DRAIN, presence};
 const NO_LEASE: i64 = 0;
 const STORE_TIMEOUT: Duration = Duration::from_secs(3);
 const ENGINE_TIMEOUT: Duration = Duration::from_secs(10);
-/// The extra lease time for the drain, and for killing tasks after their grace period.
+/// The time that the node's lease gets during a shutdown, on top of the tasks' longest grace period. It covers taking
+/// the tasks out of the load balancers, and killing them after their grace period.
 const LEASE_MARGIN: Duration = Duration::from_secs(30);
 
 /// Stops the machine's tasks, each with its own signal and grace period. Each task is reported as soon as it ends, so

@@ -23,8 +23,8 @@ pub fn format_id(mut bits: u128) -> String {
     (0..25).map(digit).collect()
 }
 
-/// Returns the node id of a machine. The machine id is hashed with FNV-1a, unless it is already a node id or consists
-/// of 32 hexadecimal digits.
+/// Returns the node id of a machine. A machine id that is already a node id is returned unchanged. One that consists of
+/// 32 hexadecimal digits is converted to base 36. Any other is hashed with FNV-1a first.
 pub fn node_id(machine: &str) -> String {
     if machine.len() == 25 && machine.bytes().all(|byte| byte.is_ascii_digit() || byte.is_ascii_lowercase()) {
         return machine.to_owned();

@@ -1,5 +1,6 @@
-//! The discovery backends that list engines. Docker's hosted token service is gone, so by default a token is a
-//! directory on this host. Each entry is an empty file whose modification time is its expiry.
+//! The discovery backends that list engines. Docker's hosted token service is gone, so by default the list for
+//! `token://ID` is a directory on this host. Each entry in that directory is an empty file whose modification time is
+//! its expiry.
 
 use std::fs::{self, File};
 use std::io::Write as _;

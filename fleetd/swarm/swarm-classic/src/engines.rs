@@ -1,4 +1,4 @@
-//! Presents the engines of a discovery list to the endpoint as its cluster.
+//! Supplies the Docker endpoint of `swarm manage` with its cluster members, which are the engines in a discovery list.
 
 use anyhow::Result;
 use net_transport::dial;

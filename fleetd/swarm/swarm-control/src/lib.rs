@@ -49,7 +49,8 @@ pub trait Host: Send + Sync {
     fn before_role_change<'a>(&'a self, machine: &'a str, role: NodeRole) -> BoxFuture<'a, Result<()>>;
     /// Called before a node is removed. Ends the machine's membership, or returns an error to prevent the removal.
     fn before_removal<'a>(&'a self, machine: &'a str) -> BoxFuture<'a, Result<()>>;
-    /// Collects the logs of tasks from their machines. The channel closes when the service or task is gone.
+    /// Collects the logs of tasks from their machines. `tasks` provides the current list of tasks, and closes when the
+    /// requested service or task is gone.
     fn logs(&self, query: &str, tty: bool, tasks: watch::Receiver<Vec<LogSource>>) -> http::Response<Body>;
 }
 

@@ -113,10 +113,10 @@ impl Control {
         .await
     }
 
-    /// Runs a transaction that was prepared with this random `mark`. Returns whether its conditions held.
+    /// Runs a transaction that writes the random value `mark` to the serial key. Returns whether its conditions held.
     ///
-    /// The transaction can succeed only once, so it is resent if no response arrives. The serial's value then shows
-    /// whether an earlier attempt has succeeded.
+    /// If no response arrives, the transaction is sent again, which is safe because it can succeed only once. If its
+    /// conditions then fail, the serial key is read: the value `mark` shows that an earlier attempt has succeeded.
     async fn commit(&self, txn: Txn, mark: &str) -> kv_client::Result<bool> {
         let unanswered = match self.client.txn(txn.clone()).await {
             Err(error) if is_unanswered(&error) => error,
@@ -152,9 +152,11 @@ impl Control {
         outcome
     }
 
-    /// Applies a change while the store is full. The change must consist of deletions. When a service is removed, this
-    /// function also deletes its tasks' assignments, because the leader cannot write to a full store. The machines then
-    /// remove the tasks' containers.
+    /// Applies a change while the store is full. The change must consist of deletions. Returns false if another manager
+    /// has written in the meantime.
+    ///
+    /// When a service is removed, this function also deletes its tasks' assignments, because the leader cannot write to
+    /// a full store. The machines then remove the tasks' containers.
     async fn delete(&self, decide: &mut (dyn FnMut(&State) -> Result<Vec<Change>> + Send)) -> Result<bool> {
         let (changes, serial, assignments) = {
             let mirror = self.mirror.borrow();
@@ -206,9 +208,10 @@ impl Control {
         }
     }
 
-    /// Acts as a request's timeout, and returns the error for that request. It waits for one period of `DEADLINE`, and
-    /// for further periods while the store has a leader, up to `MAX_PERIODS` in total. The store's status is checked in
-    /// the second half of each period. If an election began at the same time as the request, it is over by then.
+    /// Waits until a request should time out, and returns the error for that request. It waits for one period of
+    /// `DEADLINE`, and for further periods while the store has a leader, up to `MAX_PERIODS` in total. The check for a
+    /// leader is made in the second half of each period, so that an election that began together with the request has
+    /// time to finish.
     async fn wait_while_store_has_leader(&self) -> ApiError {
         for _ in 0..MAX_PERIODS {
             let deadline = Instant::now() + DEADLINE;

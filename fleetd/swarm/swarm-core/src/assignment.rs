@@ -60,7 +60,8 @@ fn unexpanded(task: &TaskRecord) -> ContainerSpec {
     container
 }
 
-/// `DOCKER_RESOURCE_GPU=a,b` for each kind of generic resource.
+/// Returns one environment variable for each kind of generic resource that the task has, such as
+/// `DOCKER_RESOURCE_GPU=a,b`.
 fn resource_variables(task: &TaskRecord) -> impl Iterator<Item = String> {
     let mut kinds = BTreeMap::<_, Vec<_>>::new();
     for resource in &task.generic_resources {

@@ -30,8 +30,8 @@ pub(crate) fn admits(state: &State, network: &Network, machine: &str) -> bool {
     !is_encrypted(network.vni) || state.presence(machine).is_some_and(can_encrypt)
 }
 
-/// Returns whether a new overlay is encrypted. If the swarm's default decides this, the default is written into the
-/// network's options.
+/// Returns whether a new overlay is encrypted. If the spec has no encryption option, the swarm's default, if it has
+/// one, is used and written into the spec's options.
 pub(crate) fn decide(state: &State, spec: &mut NetworkSpec) -> Result<bool> {
     match spec.options.get(OPTION) {
         Some(value) if is_false(value) => Ok(false),
@@ -44,9 +44,9 @@ pub(crate) fn decide(state: &State, spec: &mut NetworkSpec) -> Result<bool> {
     }
 }
 
-/// Returns the default encryption option, which is the option of the `ingress` network. An upgrade therefore does not
-/// turn encryption on in an existing swarm, whose firewalls may not pass WireGuard yet. Without an `ingress` network,
-/// the default is to encrypt if a node has a public address and all nodes can encrypt.
+/// Returns the encryption option for an overlay that sets none. It is copied from the `ingress` network, so that an
+/// upgrade does not turn encryption on in an existing swarm, whose firewalls may not pass WireGuard yet. Without an
+/// `ingress` network, the default is to encrypt if a node has a public address and all nodes can encrypt.
 fn default(state: &State) -> Option<&str> {
     if let Some(ingress) = state.ingress() {
         return ingress.spec.options.get(OPTION).map(String::as_str);

@@ -93,7 +93,8 @@ fn key(task: &TaskRecord) -> String {
     format!("{}.{}", task.service_name, task.slot)
 }
 
-/// Where the volumes of a task are, if its slot has run with any of them.
+/// Returns the location of a task's data, which is the latest node on which its slot ran with any of the task's
+/// volumes. A slot without a home may instead inherit the data of a renamed service.
 pub(crate) fn location<'h>(state: &State, homes: &'h Homes, task: &TaskRecord) -> Option<&'h Location> {
     if !has_mounts(task) {
         return None;

@@ -207,7 +207,8 @@ pub struct NodeRecord {
     pub created_at: Timestamp,
     pub updated_at: Timestamp,
     pub spec: NodeSpec,
-    /// Whether the machine appeared before it was registered, so that the leader assumed the worker role.
+    /// Whether the leader created this record itself, because the machine's agent appeared before the machine was
+    /// registered as a node. Such a record has the worker role, and the registration replaces it.
     pub provisional: bool,
 }
 

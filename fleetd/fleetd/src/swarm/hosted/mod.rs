@@ -99,7 +99,7 @@ pub(crate) async fn depart(config: &Config, session: &Session) {
 }
 
 /// Serves the API on port 2377 too, since that is the usual port for `docker swarm join`. The port is not opened if the
-/// host's engine is not ours or is in a swarm of its own.
+/// host's container engine is not ours, or if that engine belongs to a separate swarm.
 pub(crate) async fn serve_default_port(node: Arc<Node>, on_all_addresses: bool) {
     if !on_all_addresses || node.membership.setup.address.port() == DEFAULT_PORT {
         return;

@@ -1,9 +1,10 @@
 //! Volumes that are directories on one node's disk.
 //!
-//! A client that may create a PersistentVolume can mount any directory of any node, so only managers write these
-//! objects (`provision`). Each node watches the volumes and manages their `directories`. After deleting a volume's
-//! directory, the node lists that volume in an annotation of its own Node. A manager then deletes the PersistentVolume.
-//! The volumes are of the type `local`, for which kubelet applies `fsGroup`. Their size is not enforced.
+//! Only managers write PersistentVolumes (see `provision`), because a client that may create one can mount any
+//! directory of any node. Each node watches the volumes, and creates and deletes their directories (see `directories`).
+//! After deleting a volume's directory, the node lists that volume in an annotation of its own Node. A manager then
+//! deletes the PersistentVolume. The volumes are of the type `local`, for which kubelet applies `fsGroup`. Their size
+//! is not enforced.
 
 mod directories;
 mod provision;

@@ -57,7 +57,8 @@ impl Pass {
         Ok(waiting)
     }
 
-    /// Moves kubelet, controllers and scheduler to the desired version, or returns what they wait for.
+    /// Moves kubelet, the controller manager and the scheduler to the desired version. Returns the reason if they must
+    /// wait for an API server to be upgraded first.
     fn upgrade_clients(&self, desired: Version) -> Rule<Option<String>> {
         if self.former == Some(desired) {
             return Ok(None);

@@ -20,7 +20,7 @@ pub enum Step {
     SaveRunning(Running),
     /// Publish in kv the time at which this manager's kv data directory was created.
     ReportData(i64),
-    /// Replace this node's settings with the view's.
+    /// Replace this node's settings with the settings that were read from kv.
     AdoptSettings,
     /// Write this node's settings to kv, unless kv's settings have changed since the view was read.
     PublishSettings,
@@ -28,11 +28,11 @@ pub enum Step {
     FetchSecrets,
     /// Issue those of this manager's certificates that are missing or old.
     SignCertificates,
-    /// Register this manager's name in kv.
+    /// Register this manager's node name in kv, so that no other machine can use it.
     Bind,
     /// Check whether this worker's certificates can be kept.
     CheckCertificates,
-    /// Get this worker's certificates from a manager, which registers its name.
+    /// Get this worker's certificates from a manager. That manager also registers the worker's node name in kv.
     RequestCertificates,
     /// Start the forwarder, the network and the add-ons.
     StartTasks,

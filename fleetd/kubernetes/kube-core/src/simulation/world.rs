@@ -177,7 +177,8 @@ impl World {
         self.nodes.iter_mut().for_each(|node| node.is_off = false);
     }
 
-    /// Logs an event that the passes in progress cannot know of.
+    /// Logs a fault or other event that the passes in progress cannot know of. Because of that, those passes are no
+    /// longer blamed if they restart the last ready API server.
     pub(super) fn disturb(&mut self, event: String) {
         self.log.push(event);
         self.nodes.iter_mut().for_each(|node| node.is_accountable = false);

@@ -41,7 +41,8 @@ impl Enforcer {
         Self { agent, state: State::Unknown }
     }
 
-    /// Compiles and installs the policies. While objects are missing, returns `None` and leaves the rules unchanged.
+    /// Compiles and installs the policies. If the objects that this needs have not all arrived from the API server yet,
+    /// returns `None` and leaves the rules unchanged.
     pub(super) fn update(&mut self, objects: Objects) -> Option<Outcome> {
         let claims = if !objects.policies.is_synced() {
             return None;

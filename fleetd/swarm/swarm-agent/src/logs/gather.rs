@@ -23,7 +23,7 @@ pub type Fetch = Arc<dyn Fn(String, String) -> BoxFuture<Result<(StatusCode, Bod
 struct Collector {
     format: Format,
     follow: bool,
-    /// The query for the machines, without `tail`.
+    /// The query string of the log requests that are sent to the machines, without the `tail` parameter.
     query: String,
     fetch: Fetch,
     reads: Semaphore,

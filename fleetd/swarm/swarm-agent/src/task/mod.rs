@@ -19,8 +19,9 @@ use crate::engine::Result;
 use crate::{Agent, RETRY, retry};
 use runner::{Input, Runner};
 
-/// The event actions that change a task or a container's reservation. Events are filtered by action and not by label,
-/// because a filter cannot select containers that have either one of two labels.
+/// The actions of the engine events that change a task or a container's reservation. Events are filtered by action and
+/// not by label, because the two kinds of container have different labels, and a label filter cannot match one label or
+/// another.
 const ACTIONS: &[&str] = &["create", "start", "update", "health_status", "die", "destroy"];
 
 struct Supervisor<'a> {
@@ -75,7 +76,8 @@ impl Supervisor<'_> {
         }
     }
 
-    /// Sends each runner its current assignment, and starts runners for new assignments and for the tasks in `found`.
+    /// Sends each runner its current assignment, and starts runners for new assignments and for the tasks in `found`,
+    /// whose containers were found in the engine.
     fn distribute(&mut self, found: Vec<String>) {
         let assignments = self.agent.assignments.borrow();
         let Some(assignments) = assignments.as_ref() else { return };

@@ -70,7 +70,8 @@ pub(super) fn exit_error(code: i64) -> String {
     format!("task: non-zero exit ({code})")
 }
 
-/// Returns Docker's status message for a state. A task that fails keeps the message of its previous state.
+/// Returns Docker's status message for a state. Returns `None` for a failed or rejected task, which keeps the message
+/// of its previous state.
 fn message(state: TaskState) -> Option<&'static str> {
     match state {
         TaskState::Ready => Some("prepared"),

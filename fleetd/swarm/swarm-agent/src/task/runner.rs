@@ -24,7 +24,7 @@ use crate::{Agent, DRAIN, RETRY, images, network, retry};
 /// How long to retry fetching a secret from the managers before the task fails.
 const SECRET_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// What the supervisor knows of a task.
+/// What the agent passes to a task's runner: the task's current assignment, and its container's exit code.
 #[derive(Clone)]
 pub(super) struct Input {
     pub(super) assignment: Option<Assignment>,

@@ -31,8 +31,9 @@ pub(super) struct Absences {
 }
 
 impl Absences {
-    /// Returns the nodes that are lost or drained by an operator. Replicas with data on these nodes should stop waiting
-    /// for them. A node that holds the restart lock does not count as lost.
+    /// Returns the nodes that an operator has drained, and the nodes that have been absent for longer than their grace
+    /// period. Replicas with data on these nodes should stop waiting for them. A node in `restarting`, which holds the
+    /// restart lock, does not count as absent.
     pub(super) fn given_up(
         &mut self,
         pass: &mut Pass<'_>,

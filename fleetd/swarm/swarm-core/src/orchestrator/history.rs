@@ -1,4 +1,5 @@
-//! Releases what stopped tasks hold, and deletes the records that are no longer needed.
+//! Releases the addresses of stopped tasks, and deletes the records that are no longer needed, such as old tasks in a
+//! slot's history.
 
 use std::borrow::Cow;
 

@@ -78,10 +78,10 @@ impl<'a> Mesh<'a> {
         released
     }
 
-    /// Withdraws the ingress balancer of an out-of-contact node once a task on another node releases an ingress
-    /// address. The absent node would keep forwarding clients to that address, which may by then belong to a different
-    /// service. After the withdrawal, the other nodes drop the traffic that the absent node forwards, until that node
-    /// is back in contact.
+    /// Withdraws the ingress load balancer of a node that is out of contact, once a task on another node releases an
+    /// ingress address. The absent node does not learn of the release, so it keeps forwarding clients to that address,
+    /// which may by then belong to a different service. The withdrawal makes the other nodes drop this traffic until
+    /// the absent node is back in contact.
     fn fence_stale_balancers(&mut self) {
         let state = self.state;
         let Some(ingress) = state.ingress() else { return };

@@ -87,7 +87,7 @@ pub struct Candidate<'a> {
     free_generic: Vec<GenericResource>,
     used_ports: BTreeSet<(Protocol, u32)>,
     groups: BTreeMap<String, usize>,
-    /// The groups of containers (service ids) whose image has turned out not to run on this machine.
+    /// The ids of the services whose image has turned out not to run on this machine.
     unsupported: BTreeSet<&'a str>,
 }
 

@@ -41,7 +41,8 @@ pub fn summary(obstacles: &[Obstacle]) -> String {
 }
 
 impl Obstacle {
-    /// Returns the obstacle's rank among equally frequent obstacles, and Docker's phrase for it.
+    /// Returns the obstacle's rank, and Docker's phrase for it. In a summary, the rank orders obstacles that affect the
+    /// same number of nodes, lowest first. `NODES` in the phrase stands for text such as `2 nodes`.
     fn phrase(&self) -> (u8, &'static str) {
         match self {
             Self::Down | Self::Availability(_) => (0, "NODES not available for new tasks"),

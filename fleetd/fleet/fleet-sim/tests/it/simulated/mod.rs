@@ -217,7 +217,8 @@ impl FaultRun<'_> {
         }
     }
 
-    /// Units that are not as they should be.
+    /// Returns a message for each unit that runs on the wrong number of machines. A launched unit should run on exactly
+    /// one machine, and any other unit on none.
     fn amiss(&self) -> Vec<String> {
         let all = (0..UNITS as u64).map(unit);
         all.filter_map(|name| {
