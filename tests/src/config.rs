@@ -48,7 +48,7 @@ impl Config {
         self.push("/storage/files", file)
     }
 
-    /// Adds a unit, and enables it if it can be enabled.
+    /// Adds a unit, and enables it if it has an `[Install]` section.
     #[must_use]
     pub fn unit(self, name: &str, text: &str) -> Self {
         let mut unit = json!({ "name": name, "contents": text });

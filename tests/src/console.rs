@@ -88,7 +88,7 @@ impl Console {
         Ok(self.command.stdin.as_mut().context("no input")?.write_all(keys.as_bytes())?)
     }
 
-    /// Presses the escape key, and waits for the command to succeed.
+    /// Presses Ctrl-] to detach from the console, and waits for the command to succeed.
     ///
     /// # Errors
     /// The command fails.

@@ -1,4 +1,4 @@
-//! Debian's own image registry on loopback, and a small image to put in it.
+//! Runs Debian's `docker-registry` on loopback, and builds a small image to push to it.
 
 use std::net::{Ipv4Addr, TcpStream};
 use std::path::{Path, PathBuf};

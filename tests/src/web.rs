@@ -35,7 +35,7 @@ impl Web {
         Self::start(pages, BTreeMap::new())
     }
 
-    /// Redirects each of these paths to its address.
+    /// Starts a server that redirects each path in `locations` to the URL that the path is mapped to.
     ///
     /// # Errors
     /// There is no free port.

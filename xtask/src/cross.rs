@@ -19,7 +19,7 @@ const VERSION_FILE: &str = "rustc-version";
 /// The path of the standard library's source below a toolchain or a conda prefix.
 const SOURCE: &str = "lib/rustlib/src/rust";
 
-/// Gets what is missing to build for `arch`.
+/// Installs whatever is missing to cross-compile for `arch`.
 pub(crate) fn prepare(arch: Arch) -> Result<()> {
     if arch == Arch::NATIVE {
         return Ok(());

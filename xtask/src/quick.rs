@@ -1,7 +1,6 @@
-//! Implements `cargo xtask test --quick`, which gives a first result without needing root or downloading anything but
-//! crates.
+//! Implements `cargo xtask test --quick`, which gives a first result. It does not need root, and downloads only crates.
 //!
-//! A change to a crate does not make `--quick` test that crate's dependants. Use `--fast` to test them.
+//! When a crate has changed, `--quick` does not test the crates that depend on it. Use `--fast` to test them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -61,7 +60,8 @@ fn changed_files(since: Option<&str>) -> Result<String> {
     Ok(tracked + &cargo::output(&mut cargo::git(["ls-files", "--others", "--exclude-standard", "-z"]))?)
 }
 
-/// Returns the innermost of `directories` that contains each file.
+/// For each of the NUL-separated `files`, finds the innermost of `directories` that contains it. Returns the set of
+/// these directories.
 fn owners<'a>(files: &str, directories: &[&'a Path]) -> BTreeSet<&'a Path> {
     let owner = |file| directories.iter().copied().filter(|dir| Path::new(file).starts_with(dir)).max();
     files.split('\0').filter_map(owner).collect()

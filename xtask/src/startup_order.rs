@@ -28,7 +28,7 @@ struct Section<'a> {
     symbol: &'a str,
 }
 
-/// Fails if the last link found too few of the listed functions.
+/// Fails if too few of the functions in the recorded list still existed when hostbox was last linked.
 pub(crate) fn check() -> Result<()> {
     if !is_recorded_build() {
         return Ok(());

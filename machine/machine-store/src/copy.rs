@@ -16,7 +16,7 @@ const CHUNK: u64 = 64 << 20;
 
 /// The block size for detecting zeros, which is one cluster of a qcow2 disk.
 const BLOCK: usize = 64 << 10;
-/// The space that is left free for running machines to write.
+/// The number of bytes that must stay free on the file system, so that the disk files of running machines can grow.
 const LEFT_FREE: u64 = 256 << 20;
 
 /// Copies `from` to the new file `to`, and syncs it. `to` is removed after an error, or if `give_up` returns true.

@@ -247,7 +247,8 @@ impl Store {
         self.is_unrecorded(name)
     }
 
-    /// Returns the error for a word that names no machine.
+    /// Returns the error to report when no machine is called `word`. If a machine's name differs from `word` only in
+    /// case, the error names that machine.
     #[must_use]
     pub fn missing(&self, word: &str) -> StoreError {
         let names = self.names().unwrap_or_default();

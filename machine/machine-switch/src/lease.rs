@@ -36,7 +36,7 @@ impl Network {
     }
 }
 
-/// Addresses given so far.
+/// The leases granted so far: the last byte of the IP address for each MAC address.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Leases {
     given: BTreeMap<Mac, u8>,

@@ -1,5 +1,5 @@
-//! Builds the configs of the installer and of the installed system. Both have the same network settings and logins, so
-//! if the installer is reachable, the installed system will be too.
+//! Builds the Ignition configs of the installer and of the installed system. Both have the same network settings and
+//! logins, so if the installer is reachable, the installed system will be too.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -46,7 +46,8 @@ pub trait Request {
     /// Returns the image that the user has named, or else the flavor's default image.
     fn image(&self, flavor: Flavor, arch: Arch) -> Result<Image, DriverError>;
 
-    /// Receives the old system's uptime. It is called before any check can fail.
+    /// Receives the old system's uptime, which shows whether the server existed before this machine was created. It is
+    /// called before any of the takeover's checks can fail.
     fn note_uptime(&self, uptime: std::time::Duration) -> Result<(), DriverError>;
 
     /// Fails unless the user confirms the data loss that `loss` describes, at a prompt or with a flag. No confirmation

@@ -1,4 +1,5 @@
-//! Examines the old system and asks the user. Nothing is written to the server.
+//! Plans a takeover: examines the old system, and asks the user to confirm that its disk may be erased. Nothing is
+//! written to the server.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;

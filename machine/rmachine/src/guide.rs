@@ -4,7 +4,7 @@
 
 use command_guide::Groups;
 
-/// The commands of the help page.
+/// The headings of the help page, each with the commands that are listed under it.
 pub(crate) const GROUPS: Groups = &[
     ("Start here", &["create", "use", "ls", "env", "port", "scp", "ssh", "rm"]),
     (

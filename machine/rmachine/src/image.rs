@@ -148,7 +148,8 @@ pub(crate) fn is_held(image: &Image) -> bool {
     manifest.is_ok_and(|file| matches!(file.try_lock(), Err(std::fs::TryLockError::WouldBlock)))
 }
 
-/// Returns the ids of the stored images that new machines would get, and that cannot be copied or fetched again.
+/// Returns the ids of the stored images that are the default for new machines and have no other source: if such an
+/// image were removed, it could not be copied or downloaded again.
 pub(crate) fn only_copies_for_new_machines(images: &[Image]) -> Vec<String> {
     let program = std::env::current_exe().ok();
     let only_copy = |arch| match from_environment() {
@@ -316,7 +317,8 @@ fn add_supplied(context: &Context, dir: &Path) -> Result<Image, Failure> {
     Ok(Image::add(&context.store, dir)?)
 }
 
-/// Checks that an image which the user did not name is signed by one of `keys`.
+/// Checks that the image in `dir` is signed by one of `keys`. This check applies to images that the user did not name
+/// explicitly.
 fn check_signature(dir: &Path, keys: &[PublicKey]) -> Result<(), Failure> {
     let path = dir.join(MANIFEST_FILE);
     let manifest = std::fs::read(&path)

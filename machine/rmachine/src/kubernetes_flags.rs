@@ -1,4 +1,4 @@
-//! The flags `--kubernetes-…` and their variables, which two commands share.
+//! The `--kubernetes-…` flags and their environment variables, which `create` and `cluster kubernetes` share.
 
 use std::path::PathBuf;
 

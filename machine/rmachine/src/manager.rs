@@ -145,7 +145,7 @@ impl Manager {
     }
 }
 
-/// Waits for Ctrl-C or the end of a command's `--timeout`.
+/// Waits for Ctrl-C or for `limit` (the command's `--timeout`) to pass, and returns the error to report.
 pub(crate) async fn deadline(context: &Context, command: &str, limit: Duration) -> Failure {
     let start = tokio::time::Instant::now();
     while start.elapsed() < limit {

@@ -1,4 +1,4 @@
-//! Looks up the machines that a command names before the command runs, because a machine may have joined a cluster or
+//! Before a command runs, looks up the machines that its arguments name, because a machine may have joined a cluster or
 //! changed its address since the last command. Machines that rmachine itself created are resolved without querying any
 //! cluster's store.
 

@@ -96,8 +96,8 @@ pub fn directory(facts: &Facts, release_bytes: u64) -> Result<String, Obstacle> 
     })
 }
 
-/// Checks that the server has enough memory. Both kernels briefly hold the initramfs twice: the old kernel to load it,
-/// and ours to unpack it.
+/// Checks that the server has enough memory. Each kernel briefly holds two copies of the initramfs: the old kernel
+/// while loading it, and ours while unpacking it.
 pub(crate) fn memory(facts: &Facts, initramfs: u64) -> Result<(), Obstacle> {
     let needs = [
         ("MemTotal:", "memory", 2 * initramfs + INSTALLER_MEMORY, "use a larger server"),

@@ -118,8 +118,8 @@ fn all(facts: &Facts) -> Vec<Disk> {
     disks.filter(|disk| disk.size > 0).collect()
 }
 
-/// Returns all block devices below a mount. Both `number` and `source` are needed: Btrfs reports no real device number,
-/// and `/dev/root` is not a real device name.
+/// Returns all block devices that underlie a mount. The mount's device is looked up by its device `number`, or else by
+/// its `source` name. Both are needed: Btrfs reports no real device number, and `/dev/root` is not a real device name.
 fn devices_below<'a>(facts: &'a Facts, number: &str, source: &'a str) -> BTreeSet<&'a str> {
     let by_number = facts.rows("block").find(|[_, own]| *own == number);
     let mut pending = vec![by_number.map_or(source.trim_start_matches("/dev/"), |[name, _]| name)];

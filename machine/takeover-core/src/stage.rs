@@ -23,8 +23,8 @@ pub enum Stage {
 }
 
 impl Stage {
-    /// Returns the closing note for a command that ends at this stage. `deadline` is the installer's deadline in
-    /// seconds.
+    /// Returns the note that tells the user the state of the server when a command ends at this stage. `deadline` is
+    /// the number of seconds after which the installer resets the server unless the workstation logs in.
     #[must_use]
     pub fn note(self, deadline: u64) -> String {
         match self {

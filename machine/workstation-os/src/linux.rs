@@ -52,8 +52,8 @@ pub fn is_in_control_group(name: &str) -> bool {
     groups.lines().any(|line| line.rsplit('/').next() == Some(name))
 }
 
-/// Lists the deleted files that processes still hold open. A process is examined only if its [`command_line`] contains
-/// `marker`, which must not be empty. Other users' processes are skipped.
+/// Lists the deleted files that processes still hold open, each with the PID of its process. A process is examined only
+/// if its [`command_line`] contains `marker`, which must not be empty. Other users' processes are skipped.
 pub fn deleted_open_files(marker: &[u8]) -> Vec<(i32, PathBuf)> {
     let entries = |dir: &str| fs::read_dir(dir).into_iter().flatten().flatten();
     let is_marked =

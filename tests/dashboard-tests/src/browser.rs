@@ -18,7 +18,8 @@ const START: &str = "exec chromium --headless --no-sandbox --disable-gpu --disab
     --no-startup-window --hide-scrollbars --user-data-dir=profile --remote-debugging-pipe 3<&0 4>&1 >chromium.log 2>&1";
 const TIMEOUT: Duration = Duration::from_secs(120);
 
-/// A Chromium whose home is the directory of a node. It ends when it is dropped.
+/// A Chromium process that uses a test node's directory as its home directory. The process ends when this value is
+/// dropped.
 pub struct Browser {
     process: Child,
     messages: Receiver<Value>,

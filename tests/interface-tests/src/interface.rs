@@ -51,7 +51,7 @@ impl Interface {
         self.lines.iter().map(String::as_str)
     }
 
-    /// Whether a line of an earlier release is still true.
+    /// Returns whether a fact that was recorded from an earlier release still holds for this interface.
     #[must_use]
     pub fn keeps(&self, line: &str) -> bool {
         if self.lines.contains(line) {

@@ -1,4 +1,5 @@
-//! Expands `macro_rules!`, with which Ignition's sections, kv's errors and other tables declare public types.
+//! Expands `macro_rules!` macros, because some public types are declared through them, such as Ignition's sections and
+//! kv's errors.
 
 use std::collections::BTreeMap;
 

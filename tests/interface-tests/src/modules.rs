@@ -196,7 +196,7 @@ pub(crate) fn is_public(visibility: &Visibility) -> bool {
     matches!(visibility, Visibility::Public(_))
 }
 
-/// Each name that a `use` declares, or `*`, with its path.
+/// Returns each name that a `use` declaration imports, with the path that it refers to. A glob import has the name `*`.
 fn imports(tree: &UseTree, prefix: &[String]) -> Vec<(String, Vec<String>)> {
     let with = |ident: &syn::Ident| [prefix, &[ident.to_string()]].concat();
     match tree {

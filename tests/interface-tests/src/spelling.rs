@@ -1,4 +1,4 @@
-//! Gives a type one spelling, however its module imported or abbreviated it.
+//! Writes each type in one canonical form, regardless of how the module that uses it has imported or aliased it.
 
 use std::collections::BTreeMap;
 

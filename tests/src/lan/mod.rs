@@ -1,7 +1,9 @@
-//! A network of third-party parts: a bridge, dnsmasq as its router, and computers that rmachine did not start.
+//! A test network built from third-party software: a bridge, dnsmasq as its router, and computers that rmachine did not
+//! start.
 //!
-//! The test's thread is the workstation, in a network namespace with one cable. The bridge, dnsmasq and the computers are
-//! in a second namespace, so they keep running while that cable is pulled. Neither namespace reaches anything else.
+//! The test's thread acts as the workstation. It runs in a network namespace that has a single link to the bridge, its
+//! "cable". The bridge, dnsmasq and the computers are in a second namespace, so they keep running while that cable is
+//! pulled. Neither namespace reaches anything else.
 
 mod computer;
 

@@ -64,7 +64,7 @@ impl Node {
         self.start_engine_with("");
     }
 
-    /// Starts the engine with further environment variables, given as assignments of the shell.
+    /// Starts the engine with further environment variables. `variables` holds shell assignments, such as `A=1 B=2`.
     pub fn start_engine_with(&self, variables: &str) {
         self.must(&format!(
             "{variables} DOCKER_SERVICE_PREFER_OFFLINE_IMAGE=1 setsid -f '{}' --data-root $PWD/root \

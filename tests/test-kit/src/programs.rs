@@ -19,7 +19,7 @@ fn profile_dir(test: &Path) -> Option<&Path> {
     test.ancestors().find(|dir| dir.join("build").is_dir())
 }
 
-/// A program in `PATH`.
+/// Searches `PATH` for a program, and returns its path if it is found.
 #[must_use]
 pub fn installed(program: &str) -> Option<PathBuf> {
     std::env::split_paths(&std::env::var_os("PATH")?).map(|it| it.join(program)).find(|it| it.is_file())

@@ -30,7 +30,7 @@ impl<E: Display> Observation for Result<(), E> {
     }
 }
 
-/// Observes whether a value equals the expected one.
+/// Compares a value with the expected value, for use as a polled condition. The error shows both values.
 #[macro_export]
 macro_rules! equal {
     ($seen:expr, $expected:expr $(,)?) => {
@@ -41,7 +41,7 @@ macro_rules! equal {
     };
 }
 
-/// Observes whether a text contains a part.
+/// Checks that `text` contains `part`, for use as a polled condition. The error shows both texts.
 pub fn contains(text: &str, part: &str) -> Result<(), String> {
     if text.contains(part) { Ok(()) } else { Err(format!("no {part:?} in:\n{text}")) }
 }

@@ -74,7 +74,8 @@ fn every_unit_gets_where_it_should(there: &dyn Fn(&str) -> Result<String>) -> Re
     settled.with_context(|| wrong.join("\n"))
 }
 
-/// Parses the `Id=`, `ActiveState=` and `SubState=` lines of one unit.
+/// Parses the `Id=`, `ActiveState=` and `SubState=` lines of one unit. Returns the unit's name and its two states, such
+/// as `active running`.
 fn state(block: &str) -> Option<(&str, String)> {
     let value = |key: &str| block.lines().find_map(|line| line.strip_prefix(key)?.strip_prefix('='));
     Some((value("Id")?, format!("{} {}", value("ActiveState")?, value("SubState")?)))

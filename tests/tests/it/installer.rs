@@ -104,7 +104,7 @@ impl Site {
         Ok(hardware)
     }
 
-    /// Runs a command of `hostos` with a config for this host name.
+    /// Runs `hostos COMMAND` on the computer, with an Ignition config that sets the host name to `name`.
     fn configure(&self, command: &str, name: &str) -> Result<()> {
         let mut config: serde_json::Value = serde_json::from_str(&install_api::config(&self.public_key()?))?;
         config["storage"]["files"] = serde_json::json!([{ "path": "/etc/hostname", "contents": { "source": format!("data:,{name}") } }]);

@@ -1,5 +1,5 @@
-//! Takes every private key that a machine or its boot config holds, and tries it on every port of a manager with curl and
-//! OpenSSH. The results are those of docs/reference/security.md.
+//! Takes every private key that a machine or its boot config holds, and tries it on every port of a manager with curl
+//! and OpenSSH. The results must match docs/reference/security.md.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;

@@ -1,5 +1,5 @@
-//! Runs the compose project in `tests/shop`, which uses Debian's nginx, Python, PostgreSQL and Redis. dockerd must give
-//! the same results.
+//! Runs the compose project in `tests/shop`, which uses Debian's nginx, Python, PostgreSQL and Redis. The project is
+//! also run on dockerd, which must give the same results as our engine.
 
 use std::os::unix::fs::{chown, symlink};
 use std::process::Command;

@@ -1,8 +1,8 @@
 //! Measures the size of each part of a release, and the memory use of a 512 MiB machine once it is ready. Memory is
 //! measured with only the engine, and again with the key-value store and the fleet agent added.
 //!
-//! Memory counts as used if the kernel does not report it as available. A unit reads the figure some seconds after the
-//! last session ends, so that the session is not counted.
+//! Memory counts as used if the kernel does not report it as available. A unit on the machine reads the figure some
+//! seconds after the last ssh session ends, so that the session's memory is not counted.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};

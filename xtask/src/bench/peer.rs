@@ -35,7 +35,8 @@ const SETTLE: Duration = Duration::from_secs(60);
 /// How long idle cost is measured. It equals the interval of the shop's health checks, so that each check runs once.
 const IDLE: Duration = Duration::from_secs(60);
 
-/// Prints the table of the part that `rest` names, or of `shares` and `shop`.
+/// Runs the part of the benchmark that `rest` names, and prints its table. If `rest` is empty, the parts `shares` and
+/// `shop` are run.
 pub(super) fn run(json: bool, rest: &[String]) -> Result<()> {
     let figures = match rest {
         [] => for_targets()?,
@@ -83,8 +84,8 @@ fn measure(steps: &[fn(&mut Bench) -> Result<()>]) -> Result<Value> {
     })
 }
 
-/// Calls `work` with the path of an empty directory. The programs are normally built first. If `RMACHINE_IMAGE` is set,
-/// their last build is measured instead.
+/// Builds the programs and the image, and then calls `work` with the path of an empty directory. If `RMACHINE_IMAGE` is
+/// set, nothing is built, and the last build is measured.
 fn in_scratch(work: impl FnOnce(&Path) -> Result<Value>) -> Result<Value> {
     if std::env::var_os("RMACHINE_IMAGE").is_none() {
         setup::run(&setup::Args { references: true })?;
@@ -187,7 +188,8 @@ impl Bench {
         self.prepare("docker rm -f tools")
     }
 
-    /// Measures a restart of the built shop project: the first command, and then the idle cost.
+    /// Builds the compose project in `tests/shop`, and restarts the machines. Measures the time until the first
+    /// `docker` command succeeds, and then the idle cost while the project runs.
     fn shop(&mut self) -> Result<()> {
         self.at_once(|machine| machine.import_shop())?;
         self.prepare(

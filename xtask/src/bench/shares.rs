@@ -24,8 +24,9 @@ const SERVERS: [&str; 3] = ["ours", "virtiofsd", "9p"];
 /// The table's rows and their commands, in running order. A command that begins with `cold` runs with empty caches.
 ///
 /// The last two rows have no performance target. They measure the transport alone by bypassing the page cache, as 9p
-/// always does for `read` and `write`. The busybox rows have no target either. They measure a listing that does not
-/// request birth times. The image's own `find` does request birth times, and only our server supplies them.
+/// always does for `read` and `write`. The busybox rows have no target either. They exist because the image's own
+/// `find` requests the files' birth times, which only our server supplies, whereas busybox's `find` does not request
+/// them.
 const WORK: [(&str, &str); 12] = [
     ("list", "cold; begin; find tree -size +9k"),
     ("list again", "begin; find tree -size +9k"),

@@ -15,7 +15,8 @@ use crate::{cargo, image, setup};
 const ROUNDS: usize = 15;
 const PINGS_PER_ROUND: usize = 100;
 
-/// Measures both variants in turn, and returns the medians. With `RMACHINE_IMAGE`, the programs are not rebuilt.
+/// Measures pings with and without the socket, and `docker run` with and without a shared directory. Returns the
+/// medians. With `RMACHINE_IMAGE`, the programs are not rebuilt.
 pub(super) fn figures() -> Result<Value> {
     if std::env::var_os("RMACHINE_IMAGE").is_none() {
         setup::run(&setup::Args { references: true })?;

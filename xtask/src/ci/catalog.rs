@@ -63,8 +63,8 @@ impl Catalog {
         packages.map(|packages| Self { packages }).context("xtask/long-tests.toml does not parse")
     }
 
-    /// Fills in whether a contract or system test is long, and which prerequisites it needs. Returns `None` if the test
-    /// is still ignored after that.
+    /// Fills in whether a contract or system test is long, and which prerequisites it needs. Returns `None` for a test
+    /// that is marked as ignored, unless it belongs to a default member or the catalogue lists it by its full name.
     pub(super) fn classify(&self, mut test: Test) -> Option<Test> {
         if test.is_of_default_member() {
             test.is_ignored = false;
@@ -89,8 +89,8 @@ impl Catalog {
         (!test.is_ignored).then_some(test)
     }
 
-    /// Returns the entries that match no test. Without this check, an ignored test that was renamed would silently stop
-    /// being run.
+    /// Returns the catalogue's entries that match no test. An ignored test runs only if the catalogue names it, so
+    /// without this check, renaming such a test would silently stop it from being run.
     pub(super) fn unmatched(&self, tests: &[Test]) -> Vec<String> {
         let mut unmatched = Vec::new();
         for (package, entries) in &self.packages {

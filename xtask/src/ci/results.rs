@@ -132,7 +132,8 @@ mod tests {
         Results::parse(&lines.join("\n"), &["new".to_owned()])
     }
 
-    /// Creates one test per character. Digits are CI tests, and capitals are tests that run alone.
+    /// Creates one test for each character of `ids`. A digit is a CI test, a letter is a long test, and a capital
+    /// letter is a long test that runs alone.
     fn tests(ids: &str) -> Vec<Test> {
         let test = |id: char| Test {
             id: id.into(),

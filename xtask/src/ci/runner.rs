@@ -1,4 +1,5 @@
-//! Runs the tests that `results` says remain, and appends each result to `target/test-results.jsonl`.
+//! Runs the tests that have not passed yet, as determined by `results`, and appends each result to
+//! `target/test-results.jsonl`.
 //!
 //! A time limit never interrupts a running test, because a killed test would leave its machines running.
 

@@ -9,8 +9,8 @@ use images::notices::{Notices, Part};
 
 const HEAD: &str = include_str!("../../../images/packages/copyright");
 
-/// Writes the copyright file of the package `name` below `root`. `notices` come from the image that has the package's
-/// programs.
+/// Writes the copyright file of the package `name` below `root`. `notices` are the licence notices of an image that
+/// contains the same programs as the package.
 pub(super) fn write(root: &Path, name: &str, notices: &Notices) -> Result<()> {
     let has_image = root.join("usr/lib/rmachine/image").exists();
     let notices = notices.of_parts(|part| has_image || part == Part::Programs);

@@ -1,6 +1,6 @@
-//! Checks that the image's dependencies have the same features as in a build of all tests. Otherwise they would be
-//! compiled twice, along with every crate that depends on them. The same check applies to the unit tests that CI runs
-//! first.
+//! Checks that the image's dependencies are built with the same Cargo features as in a build of all tests. Otherwise
+//! they would be compiled twice, along with every crate that depends on them. The dependencies of the pure crates,
+//! whose unit tests CI runs first, are checked in the same way.
 
 use std::collections::BTreeSet;
 

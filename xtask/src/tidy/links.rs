@@ -35,7 +35,7 @@ fn prose(page: &str) -> impl Iterator<Item = &str> {
     })
 }
 
-/// The targets of a page's relative links, from the root of the checkout.
+/// Returns the targets of a page's relative links, as paths relative to the root of the checkout.
 fn links(path: &str, page: &str) -> Vec<String> {
     let outside_of_code = prose(page).flat_map(|line| line.split('`').step_by(2));
     let targets =

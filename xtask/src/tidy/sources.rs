@@ -4,7 +4,7 @@ use super::Files;
 
 const VAGUE_NAMES: &[&str] = &["common", "helper", "helpers", "misc", "shared", "util", "utils"];
 
-/// Code fragments, each with the only crate whose product code may contain it.
+/// Pairs of a code fragment and a crate's directory. Outside tests, only that crate may contain the fragment.
 const ONE_OF_EACH: &[(&str, &str)] = &[
     ("ClientConfig::builder", "hostos/lib/net-tls/"),
     ("ServerConfig::builder", "hostos/lib/net-tls/"),

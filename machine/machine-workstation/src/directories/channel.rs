@@ -26,11 +26,11 @@ pub(super) struct Channel {
 struct Dialogue {
     binds: Vec<Bind>,
     session: Option<u64>,
-    /// The serial number of the latest mount order.
+    /// The serial number of the latest request for bind mounts.
     serial: u64,
     /// The mount failures that the machine reported for the latest request, or `None` until the machine has answered.
     failures: Option<BTreeMap<u32, String>>,
-    /// The orders that wait to be sent: at most one order of each kind.
+    /// The messages that wait to be sent to the machine: at most one of each variant of `Order`.
     outbox: VecDeque<Order>,
 }
 

@@ -33,7 +33,8 @@ const CONNECT_LIMIT: Duration = Duration::from_secs(30);
 const CONNECT_INTERVAL: Duration = Duration::from_millis(2);
 /// How long to wait for the machine to unmount a share. The share is no longer served even if the wait times out.
 const UNMOUNT_LIMIT: Duration = Duration::from_secs(3);
-/// How long to wait for the machine to notice earlier changes of files.
+/// How long to wait for the machine to replay the file changes made so far on the workstation, so that the next
+/// container does not see stale files.
 const SETTLE_LIMIT: Duration = Duration::from_secs(2);
 /// The maximum number of concurrent requests. Further requests wait.
 const MAX_CLIENTS: usize = 32;

@@ -72,7 +72,8 @@ pub(crate) fn renew(dir: &Path) -> bool {
     is_allowed
 }
 
-/// Returns the agent that a machine's containers may use.
+/// Returns the socket path of the ssh agent that the containers of the machine in `dir` may use, or `None` if the user
+/// has not allowed it.
 pub fn recorded(dir: &Path) -> Option<PathBuf> {
     std::fs::read(dir.join(FILE)).ok().map(|path| OsString::from_vec(path).into())
 }

@@ -46,7 +46,8 @@ pub(super) async fn answer(engine: Engine, claims: Vec<Claim>, taken: Vec<u16>, 
     }
 }
 
-/// Returns the forwards of the ports that these machines publish. A stopped machine has none.
+/// Returns the workstation's port forwards for all ports that these machines publish. Each machine is given by its
+/// directory. A stopped machine has no forwards.
 async fn forwards_of(machines: Vec<PathBuf>) -> Vec<Forward> {
     let mut queries = JoinSet::new();
     for dir in machines {
@@ -57,9 +58,9 @@ async fn forwards_of(machines: Vec<PathBuf>) -> Vec<Forward> {
     queries.join_all().await.into_iter().flatten().map(|port| port.forward).collect()
 }
 
-/// Returns whether a conflicting port may get another number on the workstation. Two conditions must hold: the user
-/// chose the port's number, so the port is in `fixed`, and the port conflicts with one of `forwards`. If a port is not
-/// fixed, the engine resolves the conflict by choosing another number.
+/// Returns whether a conflicting port may be forwarded from another port number on the workstation. Two conditions must
+/// hold: the port is in `fixed`, which lists the ports whose numbers the user chose, and it conflicts with one of the
+/// other machines' `forwards`. If a port is not fixed, the engine resolves the conflict by choosing another number.
 fn may_move((port, address): &Conflict, fixed: &Bindings, forwards: &[Forward]) -> bool {
     let occupies = |forward: &Forward| {
         let is_on_all = forward.host_address.is_unspecified() || address.ip().is_unspecified();

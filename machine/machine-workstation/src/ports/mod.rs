@@ -53,8 +53,9 @@ pub const NEEDS_ROOT: &str = "only root may open port";
 const SOCKET: &str = "ports.sock";
 /// The time allowed from the start of a companion until it answers.
 const START_LIMIT: Duration = Duration::from_secs(5);
-/// The timeout for a response that a command cannot do without. It must outlast the companion's own requests to a busy
-/// engine: those for the events that the companion is handling, and then those for the command.
+/// The timeout for an essential response from the companion. Before it responds, the companion may have to query a busy
+/// engine several times: first for the events that it is handling, and then for the command's request. The timeout must
+/// cover all of these queries.
 const ANSWER_LIMIT: Duration = engine::LIMIT.saturating_mul(6);
 /// The timeout for the companion of another machine, whose ports are ignored if it does not answer.
 const OTHER_MACHINE_LIMIT: Duration = Duration::from_secs(10);

@@ -37,7 +37,8 @@ struct Opened {
     front: Front,
     /// The value of `--lan-ports` when the port was opened.
     is_on_lan: bool,
-    /// Why the port has another number than on the machine, or empty.
+    /// A note that explains why the port is closed, or why its number or address on the workstation differs from that
+    /// on the machine. It is empty if there is nothing to explain.
     note: String,
 }
 
@@ -68,9 +69,9 @@ impl Table {
         self.published.iter().map(|(binding, opened)| opened.shown(*binding)).collect()
     }
 
-    /// Returns whether this machine is the only user of the port's number on the workstation. The result is also true
-    /// if the machine uses the number as a substitute for another port, because the substitute is released as soon as a
-    /// container publishes that number.
+    /// Returns whether this port number on the workstation is used by this machine and by no other program, so that a
+    /// container may publish it. That includes a number that the machine uses as a substitute for another published
+    /// port, because a substitute is released as soon as a container publishes its number.
     pub(super) fn holds(&self, port: MachinePort, recorded: &[Forward]) -> bool {
         // Skip a port whose `front` has a note, which means that another program listens on its number over IPv6.
         let whole = self.published.values().filter(|opened| opened.front.note.is_empty());
@@ -247,8 +248,9 @@ impl Table {
         Ok((Way::Hypervisor(ports.open_anywhere(protocol, guest_port)?), note))
     }
 
-    /// Opens a port through ssh. A port published on a loopback address of the machine opens on the same address here,
-    /// if the workstation has that address. Any other port opens on `localhost`.
+    /// Opens a port on the workstation that is tunnelled through ssh, and returns its forward, its listeners and a note
+    /// for the user. A port published on a loopback address of the machine opens on the same address, if the
+    /// workstation has that address. Any other port opens on `localhost`.
     fn open_tunnel(&self, port: MachinePort, address: IpAddr) -> (Way, Front, String) {
         if port.protocol == Protocol::Udp {
             let note =

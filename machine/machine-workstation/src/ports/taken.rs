@@ -11,7 +11,7 @@ use machine_core::published::{Binding, Bindings, MachinePort};
 
 use super::front::{LOCALHOST, probe};
 
-/// The maximum number of listed ports, which must fit into a command line.
+/// The maximum number of ports that `list` returns. The list must fit into a command line.
 const MAX_LISTED: usize = 4096;
 /// The timeout for probing a port. A probe on the loopback ends at once, unless the server's backlog is full.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(200);

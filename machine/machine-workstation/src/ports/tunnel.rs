@@ -32,7 +32,8 @@ impl Login {
         Self { target, sessions: Mutex::default() }
     }
 
-    /// Opens a port here that leads to `to` on the machine.
+    /// Listens at `here` on the workstation, and forwards each connection through ssh to the address `to` on the
+    /// machine.
     pub(super) fn listen(self: &Arc<Self>, here: SocketAddr, to: SocketAddr) -> io::Result<Listener> {
         let login = Arc::clone(self);
         Listener::tcp(here, move |stream| Arc::clone(&login).carry(stream, to))

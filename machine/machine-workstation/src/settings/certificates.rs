@@ -77,7 +77,8 @@ fn files_below(path: &Path, depth: u32) -> Vec<PathBuf> {
     entries.iter().flat_map(|entry| files_below(entry, depth - 1)).collect()
 }
 
-/// Returns the files of a `certs.d` that an engine reads, by registry and name.
+/// Returns the contents of the certificate and key files in a `certs.d` directory, keyed by registry and then by file
+/// name.
 pub(super) fn of_registries(
     directory: &Path,
     warnings: &mut Vec<String>,

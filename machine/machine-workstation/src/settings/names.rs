@@ -72,7 +72,8 @@ fn entries_of(line: &str) -> Vec<(String, IpAddr)> {
     names.filter(|name| is_name(name)).map(|name| (name, address)).collect()
 }
 
-/// Returns whether a name always refers to the host that resolves it.
+/// Returns whether `name` refers to the machine itself when the machine resolves it, as `localhost` and the machine's
+/// name `own` do.
 fn is_local(name: &str, own: &str) -> bool {
     let is_localhost = |label: &str| matches!(label, "localhost" | "localhost4" | "localhost6");
     let mut labels = name.split('.');

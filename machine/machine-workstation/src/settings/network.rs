@@ -33,7 +33,7 @@ pub(super) fn collect() -> Network {
     network
 }
 
-/// Returns the destinations that containers should be able to reach.
+/// Returns the destination networks of the workstation's routes that containers should be able to reach.
 pub fn routes() -> Vec<Ipv4Net> {
     relevant(workstation_os::routes())
 }

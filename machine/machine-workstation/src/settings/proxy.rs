@@ -11,7 +11,8 @@ use super::Variables;
 const LOCAL: [&str; 3] = ["host.docker.internal", "10.0.2.0/24", "172.17.0.0/16"];
 const MAX_VALUE: usize = 8 * 1024;
 
-/// Reads the proxy variables. Upper case takes precedence, as in Docker. `neighbours` bypass the proxy too.
+/// Reads the proxy variables. As in Docker, `HTTP_PROXY` takes precedence over `http_proxy`, and so on. The names and
+/// networks in `neighbours` are added to the destinations that bypass the proxy.
 pub(super) fn read(variable: Variables<'_>, neighbours: &[String], warnings: &mut Vec<String>) -> Proxy {
     let mut read = |name: &str, translate: fn(&str) -> Result<String, &'static str>| {
         let Some(value) = variable(name).or_else(|| variable(&name.to_lowercase())) else {

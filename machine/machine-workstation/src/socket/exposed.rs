@@ -18,8 +18,9 @@ pub fn add(context: &Context, dir: &Path) -> Result<(), Failure> {
     record(context, &[dir], SystemTime::now()).map(drop)
 }
 
-/// Returns the record of exposed directories, after adding the writable directories among `shares` that it lacks. It is
-/// unknown when those directories were first exposed, so they are recorded with the Unix epoch.
+/// Adds the writable directories among `shares` to the record of exposed directories if they are missing, and returns
+/// the record. The added directories get the Unix epoch as their time, because it is unknown when they were first
+/// exposed.
 pub fn with_shares(context: &Context, shares: &[Directory]) -> Result<Exposed, Failure> {
     let writable = shares.iter().filter(|share| !share.read_only && share.source.is_dir());
     record(context, &writable.map(|share| share.source.as_path()).collect::<Vec<_>>(), SystemTime::UNIX_EPOCH)

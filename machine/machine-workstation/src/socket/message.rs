@@ -120,7 +120,8 @@ impl Body {
     }
 }
 
-/// Builds a message with this head and another body.
+/// Builds a message from `head` and a new `body`, and replaces the framing headers in `head` with the new body's
+/// `Content-Length`.
 pub(super) fn with_body(head: &[u8], body: &[u8]) -> Vec<u8> {
     let is_kept = |line: &&[u8]| {
         let name = line.split(|byte| *byte == b':').next().unwrap_or_default();

@@ -125,7 +125,8 @@ fn port_bindings(host_config: &Value) -> impl Iterator<Item = &Value> {
     by_port.filter_map(|(_, bindings)| bindings.as_array()).flatten()
 }
 
-/// Returns warnings for the ports that this user may not open.
+/// Returns a warning for each published port that only root may open on the workstation. The warning says where the
+/// port opens instead.
 fn moves(server: &Server, request: &Value) -> Vec<String> {
     let bindings = bindings_of_request(request);
     let warning = |binding @ (port, _): Binding| {
@@ -150,7 +151,8 @@ fn moves(server: &Server, request: &Value) -> Vec<String> {
     bindings.keys().copied().filter_map(warning).collect()
 }
 
-/// Returns the error for the first port that is in use, unless this machine or one of the `tolerated` forwards uses it.
+/// Returns the error message for the first port in `bindings` that is in use on the workstation. Use by this machine,
+/// or by one of the `tolerated` forwards, does not count.
 pub(super) fn conflict(server: &Server, bindings: &Bindings, tolerated: &[Forward]) -> Option<String> {
     let machine = forwarding(server)?;
     let is_on_lan = lan::is_on(&machine.place.dir);

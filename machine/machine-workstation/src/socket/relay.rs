@@ -53,7 +53,7 @@ enum Outcome {
     Unanswered(io::Error),
 }
 
-/// An error of our own for the client.
+/// The status and message of an error response that comes from the relay itself, not from the engine.
 type Rejection = (StatusCode, String);
 
 /// Serves a connection until it closes. If the client or the engine fails, the connection is closed, and reporting the

@@ -46,7 +46,8 @@ pub(super) struct Server {
     is_retired: watch::Sender<bool>,
 }
 
-/// Serves the socket. With `at_login` the first request starts the machine, and standard input may be the socket.
+/// Serves a machine's socket. If `at_login` is set, the first request starts the machine, and systemd may have passed
+/// the listening socket as standard input.
 pub fn run(context: &Context, name: &MachineName, at_login: bool) -> Result<ExitCode, Failure> {
     // The terminal's Ctrl-C is not meant for us. This fails only if a user started us by hand.
     let _ = nix::unistd::setsid();
@@ -155,7 +156,7 @@ fn inherited_inode(path: &Path) -> Option<u64> {
 }
 
 /// Binds the socket under a temporary name, and gives it its final name only once it is private and accepts
-/// connections.
+/// connections. Returns the listener and the inode number of the socket file.
 fn bind(path: &Path) -> io::Result<(UnixListener, u64)> {
     // The temporary name is no longer than the final name, which is known to fit in a socket address.
     let draft = path.with_file_name(format!(".{}.s", std::process::id()));

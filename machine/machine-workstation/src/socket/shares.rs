@@ -79,7 +79,8 @@ impl Shares {
         }
     }
 
-    /// Shares what a request needs. The error is the message for the client.
+    /// Shares the sources of a request's bind mounts with the machine, and rewrites the body to use their paths on the
+    /// machine. The error is the message for the client.
     pub(super) fn prepare(&self, call: &Call, body: Vec<u8>) -> Result<Prepared, String> {
         let mut prepared = Prepared { body, warnings: Vec::new() };
         if let Call::Start(container) = call {

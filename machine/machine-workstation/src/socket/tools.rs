@@ -17,13 +17,14 @@ const PROPERTIES: &str = ".testcontainers.properties";
 /// accepts a unix socket only in the second.
 const KEYS: [&str; 2] = ["tc.host", "docker.host"];
 
-/// Points the programs to `socket`, or removes rmachine's settings if `socket` is `None`. Returns warnings.
+/// Points act and testcontainers to `socket`, or removes rmachine's settings for them if `socket` is `None`. Returns
+/// warnings.
 pub(super) fn point(home: &Path, socket: Option<&Path>) -> Vec<String> {
     let results = [link(&home.join(LINK), socket), properties(&home.join(PROPERTIES), socket)];
     results.into_iter().filter_map(|result| Some(result.err()?.message)).collect()
 }
 
-/// Returns whether the programs are pointed to this socket.
+/// Returns whether act and testcontainers are configured to use this socket.
 pub(super) fn points_to(home: &Path, socket: &Path) -> bool {
     let text = user_file::read(&home.join(PROPERTIES)).unwrap_or_default();
     fs::read_link(home.join(LINK)).is_ok_and(|to| to == socket)

@@ -117,8 +117,9 @@ pub(crate) fn run(context: &Context, args: &Apply) -> Result<ExitCode, Failure> 
         .hint("is another workstation working on it?"))
 }
 
-/// Returns the longest timeout that the user has explicitly set. The default of `--timeout` is ignored: that default is
-/// long to allow for slow pulls, so it is no sign of a slow computer.
+/// Returns the longest timeout that the user has explicitly set, on the command line or in the cluster file. A long
+/// timeout suggests a slow computer. The default of `--timeout` is ignored, because it is long only to allow for slow
+/// pulls.
 fn requested_timeout(run: &Run<'_>) -> Duration {
     let of_entries = run
         .input

@@ -1,4 +1,5 @@
-//! The arguments of the hidden commands, which rmachine or a login starts in the background.
+//! The arguments of the hidden commands that run in the background. They are started by rmachine itself, or when the
+//! user logs in.
 
 use clap::Args;
 use machine_types::MachineName;

@@ -70,7 +70,8 @@ pub(crate) fn reach(context: &Context, name: &MachineName) -> Result<Reach, Fail
     reach_at(context, &machine, machine.url()?)
 }
 
-/// Checks and returns the connection details for any URL that takes the machine's client certificate.
+/// Returns the connection details for `url`, after checking that they work. `url` may name any server that accepts the
+/// machine's client certificate.
 pub(crate) fn reach_at(context: &Context, machine: &Machine, url: String) -> Result<Reach, Failure> {
     moved::follow(context, machine)?;
     renew_client_copy(context, &machine.place.dir);

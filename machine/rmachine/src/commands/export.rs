@@ -58,7 +58,7 @@ pub(crate) struct Description {
     pub(crate) engine_options: EngineOptions,
     /// Id of the image, which is in the file too.
     pub(crate) image: String,
-    /// The size in bytes of each following file.
+    /// The size in bytes of each file that follows this description in the export, by file name.
     pub(crate) files: BTreeMap<String, u64>,
     /// The size of the disk in bytes, not counting holes.
     pub(crate) disk_use: u64,

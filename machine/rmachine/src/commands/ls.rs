@@ -133,7 +133,8 @@ pub(crate) fn run(context: &Context, args: &Ls) -> Result<ExitCode, Failure> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// Runs [`list`], while the clusters are queried for machines that have joined or moved.
+/// Runs [`list`], and in parallel queries the clusters for machines that have joined or changed their address. The
+/// result includes those machines.
 fn list_with_members(
     context: &Context,
     names: &[MachineName],

@@ -56,7 +56,8 @@ pub(crate) fn run(context: &Context, args: &Mount) -> Result<ExitCode, Failure> 
     Ok(ExitCode::SUCCESS)
 }
 
-/// Turns `NAME DIR`, and Multipass's `DIR NAME:PATH`, into `DIR[:PATH] NAME`.
+/// Reorders the arguments of `mount` into the standard form `DIR[:PATH] NAME`, if they have the form `NAME DIR` or
+/// Multipass's form `DIR NAME:PATH`.
 fn in_order(words: &[String], is_machine: impl Fn(&str) -> bool) -> Vec<String> {
     match words {
         [first, second] if !is_machine(second) => match second.split_once(':') {

@@ -133,7 +133,8 @@ fn has_same_number(one: &Forward, other: &Forward) -> bool {
     (one.protocol, one.host_port) == (other.protocol, other.host_port)
 }
 
-/// Reopens a port that only the machine's companion can reach.
+/// Reopens a port that a container publishes on only one address of the machine. QEMU cannot reach such a port, so the
+/// machine's companion forwards it.
 fn open_inner(
     context: &Context,
     machine: &Machine,

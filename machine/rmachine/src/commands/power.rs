@@ -109,7 +109,7 @@ pub(crate) fn is_cut_off(context: &Context, name: &MachineName) -> bool {
     Machine::load(context, name).is_ok_and(|machine| lost_its_switch(context, &machine))
 }
 
-/// Returns whether a machine belongs on a cluster's switch that is not running.
+/// Returns whether a machine should be connected to its cluster's switch, but that switch is not running.
 pub(crate) fn lost_its_switch(context: &Context, machine: &Machine) -> bool {
     switch::is_missing_for(context, machine)
 }

@@ -100,7 +100,7 @@ fn take_name(context: &Context, name: &MachineName) -> Result<Machine, Failure> 
     Ok(machine)
 }
 
-/// Returns the record with this name, and with its paths pointing into the directory for that name.
+/// Returns `record` renamed to `name`, with the paths of the machine's own files moved to `machines/NAME/`.
 pub(crate) fn in_directory_of(mut record: Record, name: &MachineName) -> Record {
     let options = &mut record.host_options;
     let auth = &mut options.auth_options;

@@ -202,8 +202,8 @@ fn with_force_hint(failure: Failure, name: &MachineName) -> Failure {
     failure.hint(hint)
 }
 
-/// Checks that a computer can be erased, before any machine has left its cluster. With `force`, a computer need not
-/// answer.
+/// Checks that a computer can be erased. The check runs before any machine has left its cluster. With `force`, the
+/// computer need not answer.
 fn check_erase(context: &Context, name: &MachineName, force: bool) -> Result<(), Failure> {
     let machine = Machine::load(context, name)?;
     let Some(metal) = machine.kind.bare_metal() else {
@@ -259,8 +259,9 @@ fn remove(
     Ok(left_over)
 }
 
-/// Saves the login key of an adopted host, because the host outlives the machine's record. If a rotation has replaced
-/// the owner's ssh key, the saved key may be the only key that still works.
+/// Copies the login key that rmachine generated for an adopted host to `kept-keys/` in the store, because the host
+/// outlives the machine's record. If a key rotation has replaced the owner's ssh key, this copy may be the only key
+/// that the host still accepts.
 fn keep_rotated_key(context: &Context, name: &MachineName) -> Result<(), Failure> {
     let Ok(machine) = Machine::load(context, name) else { return Ok(()) };
     let public = std::fs::read_to_string(machine.place.dir.join(LOGIN_PUBLIC_KEY)).unwrap_or_default();

@@ -53,7 +53,8 @@ pub(crate) fn run(context: &Context, program: &str, args: &Tool) -> Result<ExitC
     Err(Failure::because(format!("could not start {program}"), &error))
 }
 
-/// Returns the program with the variables that point it to a cluster.
+/// Returns a command that runs the client `program`, with the environment variables that point it to the cluster
+/// `name`.
 pub(super) fn for_cluster(context: &Context, program: &str, name: &MachineName) -> Result<Command, Failure> {
     let mut command = find(program)?;
     command.envs(cluster_variables(context, name, None)?);

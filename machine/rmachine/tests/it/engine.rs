@@ -1,4 +1,4 @@
-//! A mock engine that uses a stored machine's certificate and answers two requests.
+//! A mock engine that uses a stored machine's certificate, and answers only `/_ping` and `/version`.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};

@@ -1,4 +1,4 @@
-//! Kubernetes' own test suites, run by the scripts in `suites/`. All are long.
+//! Kubernetes' own test suites, run by the scripts in `suites/`. All of them take a long time.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;

@@ -1,5 +1,5 @@
 //! Tests that Debian's Prometheus scrapes a cluster with the files from `rmachine monitoring`, and that the machines
-//! keep a history.
+//! keep a history of their metrics.
 
 use metrics_api::{History, Kind};
 use serde_json::Value;

@@ -1,5 +1,5 @@
-//! Tests nodes that share the settings of `fleetctl discover`. The system tests cover tokens and the workstation's
-//! side.
+//! Tests nodes that form a cluster by running `fleetctl discover` with the same settings. The system tests cover
+//! discovery tokens and the workstation's side.
 
 use fleet_discover::Settings;
 use machine_core::ignition::data_url;

@@ -1,4 +1,5 @@
-//! Clients that leak connections are refused with the reason, and the daemons keep working.
+//! Tests that the daemons keep working when clients leak connections, and refuse further connections with an error that
+//! names the limit.
 
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;

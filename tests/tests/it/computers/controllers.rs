@@ -18,7 +18,7 @@ const START_TIMEOUT: Duration = Duration::from_secs(90);
 const PASSWORD: &str = "password";
 const SYSTEM: &str = "/redfish/v1/Systems/27946b59-9e44-4fa7-8e91-f3527a1ef094";
 
-/// The state that a management controller reports to a client other than rmachine.
+/// The state of a management controller, as the test reads it without using rmachine.
 #[derive(Debug)]
 struct Seen {
     is_on: bool,

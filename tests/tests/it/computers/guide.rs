@@ -126,7 +126,8 @@ fn has_three_managers(here: &Workstation) -> Result<()> {
     })
 }
 
-/// Waits until a computer that is on runs the unit, and returns its index.
+/// Waits until `hello.service` is active on one of the computers that are switched on, and returns that computer's
+/// index.
 fn holder(lan: &Lan, here: &Workstation, computers: &mut [Computer]) -> Result<usize> {
     let mut found = None;
     eventually("the unit runs", TIMEOUT, || {
@@ -139,7 +140,8 @@ fn holder(lan: &Lan, here: &Workstation, computers: &mut [Computer]) -> Result<u
     found.context("no computer runs it")
 }
 
-/// Runs a command as root while the workstation is disconnected.
+/// Runs a command as root on a computer. It connects from the router, so it works while the workstation is
+/// disconnected.
 fn from_router(
     lan: &Lan,
     here: &Workstation,

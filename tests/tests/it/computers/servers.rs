@@ -67,7 +67,7 @@ impl Site {
         self.here.docker(name, &["import", &busybox(directory.path())?.to_string_lossy(), "box"]).map(drop)
     }
 
-    /// Creates a service that answers [`is_served`] on every member.
+    /// Creates the web service that [`is_served`] checks, and publishes its port on every member.
     pub(super) fn serve(&self, manager: &str, replicas: u8) -> Result<()> {
         let line = format!(
             "service create -d --name web --replicas {replicas} -p 8080:80 --no-resolve-image --stop-signal KILL box sh -c"
@@ -89,7 +89,8 @@ impl Site {
     }
 }
 
-/// Sends several requests, so that each of the service's tasks gets one.
+/// Checks that the web service answers at `address`. It sends several requests, so that each of the service's tasks
+/// gets one.
 pub(super) fn is_served(address: Ipv4Addr) -> Result<()> {
     for _ in 0..4 {
         let page = ran(curl().arg(format!("http://{address}:8080/")))?.stdout_if_ok("curl")?;

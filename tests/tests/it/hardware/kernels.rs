@@ -8,8 +8,9 @@ use anyhow::{Result, ensure};
 use serde_json::json;
 use system_tests::{Config, Release, Workstation, busybox, eventually};
 
-/// The command that prints the kernel's series and a file from a container. It also verifies the checksum of a file
-/// that spans both members of a linear array. Debian's kernel 6.12 has no driver for such an array.
+/// The command that prints the kernel's series (such as `6.1`) and the contents of a file in a container. It also
+/// verifies the checksum of a file that spans both disks of a linear RAID array. That check matters because Debian's
+/// kernel 6.12 has no driver for such an array.
 const SURVEY: &str =
     "uname -r | cut -d . -f 1,2; docker exec web cat /note; cd /var/mnt/joined && sha256sum -c sum";
 

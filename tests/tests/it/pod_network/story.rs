@@ -88,7 +88,8 @@ fn a_policy_applies(rig: &Rig, server: &ApiServer) {
     server.replace("NetworkPolicy", Vec::new());
 }
 
-/// Filters the traffic between nodes, in this thread's namespace, which is their switch and router.
+/// Applies iptables `rules` to the traffic between the nodes. The rules are loaded in this thread's network namespace,
+/// which acts as the nodes' switch and router.
 fn filter_between_nodes(rules: &str) {
     let rules = iptables_rules::parse(&format!("*filter\n{rules}\nCOMMIT\n"), false, &|name| name.to_owned());
     engine_net::dual_stack::load_host_firewall(&rules.unwrap()).unwrap();

@@ -14,8 +14,8 @@ pub const NODES: [&str; 3] = ["node1", "node2", "node3"];
 /// The timeout of each wait. Real programs start slowly on emulated machines.
 pub const TIMEOUT: Duration = Duration::from_secs(900);
 
-/// The poll intervals and timeouts in the examples. Each entry has the file, the setting, its value in seconds, and the
-/// maximum for a slow site.
+/// The poll intervals and timeouts in the files of `docs/examples`. Each entry has the file, the setting, its value in
+/// seconds, and the highest value to which it is raised on a slow site.
 const INTERVALS: [(&str, &str, u32, u32); 10] = [
     ("database/stack.yml", "interval:", 5, 30),
     ("database/patroni.yml", "ttl:", 20, 60),

@@ -37,7 +37,8 @@ fn the_menu_starts_a_rescue_shell_and_the_previous_release() -> Result<()> {
     console.expect("in slot A")
 }
 
-/// Opens the menu of the coming boot, and starts the entry with this index.
+/// Waits for the machine to restart, opens the boot menu, and starts the entry with this index. Then waits for `result`
+/// to appear on the console.
 fn choose(console: &mut Console, entry: usize, result: &str) -> Result<()> {
     console.expect("Restarting system")?;
     console.hold(ESCAPE, "Rescue shell, slot A")?;

@@ -109,7 +109,8 @@ fn status(cluster: &Cluster) -> String {
         .unwrap_or_default()
 }
 
-/// Runs `story` while a client that knows all machines requests the service.
+/// Starts a web service on two machines, and runs `story` while a client repeatedly requests that service from all
+/// machines. Fails if there is a round of requests that no machine answers.
 fn without_a_failed_request(cluster: &Cluster, story: impl FnOnce() -> Result<()> + Send) -> Result<()> {
     let mut ports = Vec::new();
     for name in MACHINES {

@@ -20,7 +20,7 @@ pub(super) struct Figures {
     pub(super) three_to_one: f64,
 }
 
-/// Times `ls` and `ls -q`, in milliseconds.
+/// Returns the median times of `ls` and of `ls -q`, in milliseconds, in a store with this many machines.
 pub(super) fn list(scratch: &Path, machines: usize) -> Result<(f64, f64)> {
     let names: Vec<String> = (0..machines).map(|n| format!("m{n}")).collect();
     let full = scratch.join("full");
@@ -49,7 +49,8 @@ pub(super) fn measure(scratch: &Path) -> Result<Figures> {
     Ok(Figures { ls, ls_quiet, first_keys: median(&first_keys), three_to_one })
 }
 
-/// Compares creating three machines in one command with creating one machine, in alternating runs.
+/// Returns the ratio of the time to create three machines in one command to the time to create one machine. The two
+/// commands are run alternately.
 fn several(store: &Path) -> Result<f64> {
     let mut one = Vec::new();
     let mut three = Vec::new();

@@ -39,7 +39,7 @@ pub(super) trait Machine: Sync {
     fn import_shop(&self) -> Result<()>;
 }
 
-/// A home directory, whose subdirectory `share` containers can mount.
+/// A home directory. Containers can mount its subdirectory `share`.
 pub(super) struct Home {
     pub(super) dir: PathBuf,
     /// The port on which the shop is published.

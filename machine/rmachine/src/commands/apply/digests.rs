@@ -1,9 +1,10 @@
 //! Compares machines' options by their digests. Digests can be compared on any workstation, and also cover options that
 //! no record stores.
 //!
-//! When `apply` creates a machine, it saves the digests of the machine's entry in the machine's directory. The creating
-//! workstation publishes these digests in the cluster's store, together with the digests of the machine's record. An
-//! option that has no digest gets a note in the plan.
+//! When `apply` creates a machine, it hashes each option of the machine's entry in the cluster file, and saves the
+//! digests in the machine's directory. The workstation that created the machine publishes these digests in the
+//! cluster's store, together with the digests of the options in the machine's record. An option that has no digest gets
+//! a note in the plan.
 
 use std::collections::BTreeMap;
 
@@ -89,7 +90,8 @@ pub(super) fn observed(
     Ok(found)
 }
 
-/// Records that these options now have the file's values.
+/// Updates the digests that are saved in a machine's directory, to record that the options in `keys` now have their
+/// values from the cluster file.
 pub(super) fn update(run: &Run<'_>, name: &MachineName, keys: &[String]) -> Result<(), Failure> {
     let machine = Machine::load(run.context, name)?;
     let Some(mut digests) = created_with(&machine) else { return Ok(()) };

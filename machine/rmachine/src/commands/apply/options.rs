@@ -26,7 +26,7 @@ use super::host::{self, flags_of};
 use crate::commands::create::Create;
 use crate::commands::set::{Set, engine};
 
-/// The size options, in MiB, CPUs and MB.
+/// The names of the options that set a machine's size: its memory in MiB, its number of CPUs, and its disk in MB.
 pub(super) const SIZES: [&str; 3] = ["memory", "cpus", "disk"];
 /// The flags that choose a server's size or location, and whose values drivers store unchanged. The names omit the
 /// driver's prefix.
@@ -93,7 +93,8 @@ pub(super) fn canonical(flag: &str) -> String {
     found.and_then(Arg::get_long).unwrap_or(flag).to_owned()
 }
 
-/// Returns the options of a machine that this workstation has created.
+/// Returns the options of a machine that this workstation has created. Each option is mapped to its current value and
+/// to the kind of change that a different value would require.
 pub(super) fn observed(
     machine: &Machine,
     has_own_linux: bool,
@@ -146,7 +147,8 @@ pub(super) fn has_own_linux(machine: &Machine) -> bool {
     may_have && shell(machine).is_ok_and(|login| machine_provision::has_daemons(&login))
 }
 
-/// Returns the user's config with which the machine was created, as Ignition.
+/// Returns the config that the user supplied when creating the machine, as Ignition JSON, or `None` if the user
+/// supplied no config.
 pub(super) fn config(machine: &Machine) -> Result<Option<String>, Failure> {
     let path = &machine.record.host_options.ignition;
     if path.is_empty() {

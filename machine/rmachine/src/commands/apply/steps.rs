@@ -145,8 +145,8 @@ fn start(run: &Run<'_>, names: &[MachineName]) -> Result<(), Failure> {
 }
 
 /// Removes a local machine if `create` was killed while the machine was joining the cluster. `create` does the same
-/// cleanup on Ctrl-C. Just repeating `create` would not work, because that replaces the machine's kv member. The
-/// machine kept booting after `create` was killed, so it is already running as the old member.
+/// cleanup on Ctrl-C. Just repeating `create` would not work: it would replace the machine's kv member, but the machine
+/// kept booting after `create` was killed, and so is already running as the old member.
 fn undo_interrupted_entry(run: &Run<'_>, name: &MachineName) -> Result<(), Failure> {
     let Some(record) = cluster::find(run.context, run.cluster)? else { return Ok(()) };
     let was_joining =

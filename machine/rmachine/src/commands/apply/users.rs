@@ -1,5 +1,6 @@
-//! Applies the users of a cluster file. A user whose credential has expired still counts as present. A person has to
-//! hand each new token to its user, so a token is issued only for a user who is missing or differs from the file.
+//! Applies the users of a cluster file. A login token is issued only for a user who is missing from the cluster or
+//! whose settings differ from the file, because someone has to pass each new token on to its user. A user whose
+//! credential has expired does not count as missing.
 
 use apply_core::file::User;
 use apply_core::{Kind, Object};

@@ -1,5 +1,5 @@
-//! Validates the engine settings in the flags and the Ignition config against the engine's own table. Otherwise an
-//! invalid setting would show only after the machine has booted.
+//! Validates the engine settings from the flags and from the Ignition config, using the engine's own table of options.
+//! Otherwise an invalid setting would be noticed only after the machine has booted.
 
 use std::convert::Infallible;
 

@@ -83,7 +83,8 @@ impl Create {
         self
     }
 
-    /// Returns the machine names that per-machine flag values refer to.
+    /// Returns the machine names in the cluster file's entry, or else those on the command line. If a flag has one
+    /// value for each machine, its values are matched with these names in order.
     pub(super) fn group(&self) -> &[String] {
         if self.from_file.group.is_empty() { &self.names } else { &self.from_file.group }
     }

@@ -21,7 +21,8 @@ use super::Create;
 use super::prepare::Prepared;
 use crate::commands::use_machine;
 
-/// Returns the Kubernetes request of the flags, if they ask for Kubernetes.
+/// Builds the request to set up Kubernetes from the flags of `create`. Returns `None` if the flags do not ask for
+/// Kubernetes.
 pub(super) fn request(
     context: &Context,
     kind: &dyn DriverKind,

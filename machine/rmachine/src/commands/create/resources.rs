@@ -1,4 +1,5 @@
-//! The `--memory`, `--cpus` and `--disk` flags, which users tend to try before a driver's own flags.
+//! The generic `--memory`, `--cpus` and `--disk` flags. Users tend to try them before they look for their driver's own
+//! size flags.
 
 use clap::Args;
 use machine_control::failure::Failure;

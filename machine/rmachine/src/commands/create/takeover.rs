@@ -36,12 +36,12 @@ const EXISTING_HOST_TIMEOUT: Duration = Duration::from_secs(2);
 /// machine was created.
 const OLDER_SERVER: &str = "older-server";
 
-/// Returns whether the driver provides a system that is not ours.
+/// Returns whether the driver's machines come with another Linux instead of our image.
 pub(super) fn has_other_system(machine: &Machine) -> bool {
     machine.driver.has_own_ssh() && machine.kind.bare_metal().is_none()
 }
 
-/// Checks `--hostos`, so that it fails before a server is paid for.
+/// Checks in advance that `--hostos` can work, so that `create` fails before a server is paid for.
 pub(super) fn check(context: &Context, args: &Create, machine: &Machine) -> Result<(), Failure> {
     let name = &machine.record.name;
     let scope = machine.kind.info().scope;

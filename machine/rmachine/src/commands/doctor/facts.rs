@@ -112,7 +112,7 @@ pub(super) struct MachineFacts {
     pub(super) port_warnings: Vec<String>,
     /// The cause and the remedy, if the machine has run out of memory.
     pub(super) out_of_memory: Option<(String, String)>,
-    /// The container networks of a local machine.
+    /// The subnets of a local machine's bridge networks, each with its network's name.
     pub(super) subnets: Vec<(String, Ipv4Net)>,
 }
 

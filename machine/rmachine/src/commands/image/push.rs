@@ -239,7 +239,8 @@ pub(crate) fn client(reach: &Reach) -> Command {
     docker
 }
 
-/// Returns the stock client without the variables that choose an engine.
+/// Returns a command for the stock Docker client, without the environment variables that select an engine, such as
+/// `DOCKER_HOST`.
 pub(crate) fn neutral_client() -> Command {
     let mut docker = Command::new("docker");
     for variable in ["DOCKER_HOST", "DOCKER_CONTEXT", "DOCKER_TLS_VERIFY", "DOCKER_CERT_PATH"] {

@@ -73,7 +73,8 @@ impl Engine {
         Ok(text(&output)?.lines().map(str::to_owned).collect())
     }
 
-    /// Pipes the command `read` of this engine into `write` of `target`. Returns the number of bytes.
+    /// Runs the Docker command `read` against this engine, and pipes its output into the Docker command `write`, which
+    /// runs against `target`. Returns the number of bytes transferred.
     pub(super) fn pipe(
         &self,
         read: &[&str],

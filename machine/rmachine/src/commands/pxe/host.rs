@@ -21,7 +21,7 @@ use serde_json::Value;
 /// the cluster.
 const INVITED: Duration = Duration::from_secs(15 * 60);
 
-/// Makes bare machines workers of one cluster.
+/// Turns machines that boot from the network into workers of one cluster.
 pub(super) struct ClusterHost {
     context: Context,
     cluster: MachineName,

@@ -185,7 +185,7 @@ pub(super) fn lock_switch(context: &Context, name: &MachineName) -> Result<Optio
     Ok(file.try_lock().is_ok().then_some(file))
 }
 
-/// Reports the machines' boot progress, and records which of them the cluster sees. Sets `stop` on Ctrl-C.
+/// Reports the machines' boot progress, and records which machines have joined the cluster. Sets `stop` on Ctrl-C.
 pub(super) fn report_progress(context: &Context, name: &MachineName, stop: &AtomicBool) {
     let path = inventory_file(context, name);
     let mut reported = std::collections::BTreeMap::new();

@@ -166,7 +166,8 @@ fn changed(settings: Map<String, Value>, old: &Value, new: &Value) -> Value {
     merge(Value::Object(settings), &old, &new)
 }
 
-/// Applies the change from `old` to `new` to a value. Null stands for a missing value.
+/// Applies the difference between `old` and `new` to the JSON value `present`, and returns the result. Null stands for
+/// a missing value.
 fn merge(present: Value, old: &Value, new: &Value) -> Value {
     let items = |value: &Value| value.as_array().cloned().unwrap_or_default();
     match (present, if new.is_null() { old } else { new }) {

@@ -63,7 +63,7 @@ impl ResourceFlags {
     }
 }
 
-/// Returns only the resources that change, since the others need no warning.
+/// Returns `new` with each unchanged resource set to 0, since only the resources that change need a warning.
 fn only_new(now: &Resources, new: &Resources) -> Resources {
     Resources {
         memory: if new.memory == now.memory { 0 } else { new.memory },

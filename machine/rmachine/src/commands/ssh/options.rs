@@ -26,7 +26,8 @@ pub(crate) struct Options {
     pub(crate) no_input: bool,
 }
 
-/// A local port that leads to an address as the machine sees it.
+/// A local port forward (`-L`). Connections to `listen` on this workstation are forwarded through the machine to
+/// `host:port`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Tunnel {
     pub(crate) listen: (IpAddr, u16),

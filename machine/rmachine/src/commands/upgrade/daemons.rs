@@ -11,7 +11,8 @@ use machine_control::progress::Printer;
 use machine_control::ssh::shell;
 use machine_provision::{find_hostbox, has_daemons, host_arch, hostbox_for};
 
-/// Returns the program to install, if the machine has our daemons on its own system.
+/// Returns the path of the hostbox to install for the host's architecture. Returns `None` unless the machine runs our
+/// daemons on its own operating system.
 pub(super) fn program_for(machine: &Machine) -> Result<Option<PathBuf>, Failure> {
     if machine_provision::runs_our_image(&machine.place) {
         return Ok(None);

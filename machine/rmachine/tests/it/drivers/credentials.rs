@@ -14,7 +14,7 @@ impl Home {
         std::fs::write(self.path(name), text).unwrap();
     }
 
-    /// Sets these variables, beside those that point every service of AWS to `mock`.
+    /// Sets the environment variables to `variables`, plus those that point every AWS service to `mock`.
     fn with_aws(&mut self, mock: &Mock<Ec2Mock>, variables: &[(&'static str, &str)]) -> &Self {
         let endpoints =
             ["AWS_ENDPOINT_URL", "AWS_EC2_METADATA_SERVICE_ENDPOINT"].map(|name| (name, &*mock.url));

@@ -3,7 +3,8 @@
 use kube_tests::Cluster;
 use serde_json::{Value, json};
 
-/// Prints `{FIGURE: {ours, reference, ratio}}`.
+/// Runs the benchmark, and prints each measurement for our daemons and for the reference implementations as JSON:
+/// `{FIGURE: {ours, reference, ratio}}`.
 pub(crate) fn run() -> Option<()> {
     let cluster = one_node()?;
     let mut figures = json!({});

@@ -13,8 +13,8 @@ use crate::software::{NODES, Site, until};
 /// Writers on the workstation.
 pub struct Load {
     writers: Daemon,
-    /// The index of the last commit through the proxy that [`Load::pause`] has measured. The next measurement starts
-    /// there.
+    /// The position at which [`Load::pause`] starts its next measurement. It is an index into the commits through the
+    /// proxy, and points to the last commit that was already measured.
     measured: usize,
 }
 

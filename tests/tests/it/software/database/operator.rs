@@ -1,5 +1,5 @@
-//! The operator's actions that depend on the kind of site. On machines, rmachine performs them. In namespaces, the
-//! store may be etcd.
+//! The operator's actions that differ between a site of machines and a site of namespaces. On machines, rmachine
+//! performs these actions. In namespaces, Patroni may use etcd as its store instead of kvd.
 
 use std::path::PathBuf;
 

@@ -5,7 +5,8 @@ use anyhow::Result;
 use super::{CLUSTER, Workload};
 use crate::software::{Machines, NODES, database, web};
 
-/// The path of the Ignition config with the guide's setting for managers that are short of CPU time.
+/// The path of an Ignition config that gives the daemons a higher CPU weight, as the maintenance guide recommends for
+/// managers that are short of CPU time.
 const DAEMONS_FIRST: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/it/software/year/daemons-first.ign");
 
 pub(super) struct Stacks;

@@ -110,7 +110,8 @@ fn a_rotation_ends_old_credentials_and_keeps_pods_and_backups() {
     assert_eq!(cloud.ok(&old_credentials), "401\n401");
 }
 
-/// Adds the tools by mounting or copying them, since other users may be unable to read the checkout.
+/// Gives the workstation the Kubernetes programs, `kube-tests` and the tools that it calls. They are mounted or copied,
+/// since the workstation's user may be unable to read the checkout.
 pub(super) fn add_tools(cloud: &Cloud) {
     let find = |name| test_kit::installed(name).unwrap().canonicalize().unwrap();
     let current = find("kube-apiserver").with_file_name("");
@@ -134,7 +135,7 @@ fn terminate(cloud: &Cloud, name: &str) {
     cloud.ec2(&format!("TerminateInstances&InstanceId.1={id}"), "name");
 }
 
-/// Runs steps at the same time.
+/// Runs these steps of `kube-tests` in parallel. `steps` lists their names, separated by spaces.
 fn run(cloud: &Cloud, steps: &str) {
     cloud.ok(&format!(
         "echo {steps} | NODES='a b c' PATIENCE=120 CLEAN_UP=yes xargs -n 1 -P 4 ../kube-tests/steps/run >&2"

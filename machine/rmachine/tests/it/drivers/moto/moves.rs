@@ -69,7 +69,8 @@ fn the_workstation_follows_its_machines_to_new_addresses() {
     each_machine_answers(&cloud);
 }
 
-/// Starts hosts at 10.7.0.N, whose user `core` accepts the file `key`.
+/// Starts a host at 10.7.0.N for each pair of a name and N. The user `core` on each host accepts the ssh key in the
+/// workstation's file `key`.
 pub(super) fn start_hosts(cloud: &Cloud, hosts: &[(&str, u8)]) {
     cloud.ok("ssh-keygen -q -t ed25519 -N '' -f key");
     cloud.configure("ip link add lan up type bridge; ip address add 10.7.0.254/24 dev lan");

@@ -130,7 +130,8 @@ fn unlisted_ports(cloud: &Cloud) -> Vec<String> {
     listeners.lines().filter(is_unlisted).map(|listener| format!("{listener} has no row")).collect()
 }
 
-/// Returns a line for each answer that differs from the table.
+/// Tries the table's routes with this client's keys. Returns a line for each response that differs from what the table
+/// specifies for a client with these `rights`.
 fn compare(holder: &Holder<'_>, rights: Rights) -> Vec<String> {
     let mut wrong = Vec::new();
     for row in ROWS {

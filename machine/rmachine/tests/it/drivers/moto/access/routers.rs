@@ -110,7 +110,7 @@ fn quoted(text: &str) -> Vec<&str> {
     text.split('"').skip(1).step_by(2).collect()
 }
 
-/// Returns the two halves of each `match` arm whose pattern is a pair.
+/// Finds the `match` arms in `source` whose pattern is a pair, and returns the text of each pair's two elements.
 fn arms(source: &str) -> Vec<(&str, &str)> {
     some(source.lines().filter_map(|line| {
         let arm = line.trim().strip_prefix('(')?;
