@@ -42,6 +42,16 @@ impl RemovalWaiters {
         self.joined.notify_waiters();
         RemovalWaiter { waiters: self }
     }
+
+    /// Returns as soon as at least one client waits for the removal.
+    async fn until_any(&self) {
+        let mut joined = std::pin::pin!(self.joined.notified());
+        // Register before reading the count, so that a waiter that joins in between is not missed.
+        joined.as_mut().enable();
+        if self.count.load(Ordering::SeqCst) == 0 {
+            joined.await;
+        }
+    }
 }
 
 impl Drop for RemovalWaiter<'_> {
@@ -79,15 +89,9 @@ impl Container {
     /// Delays the removal of a `--rm` container until [`SHORTEST_LIFE`] has passed since its start, so that clients can
     /// still request its output. The delay ends as soon as a client waits for the removal.
     pub(crate) async fn before_removal(&self) {
-        let mut joined = std::pin::pin!(self.removal_waiters.joined.notified());
-        // Register before reading the count, so that a waiter that joins in between is not missed.
-        joined.as_mut().enable();
-        if self.removal_waiters.count.load(Ordering::SeqCst) > 0 {
-            return;
-        }
         if let Some(left) = self.younger_than(SHORTEST_LIFE) {
             // Continue when a waiter joins or the delay expires.
-            let _ = tokio::time::timeout(left, joined).await;
+            let _ = tokio::time::timeout(left, self.removal_waiters.until_any()).await;
         }
     }
 }
@@ -124,6 +128,10 @@ async fn finish(container: &Arc<Container>) {
 
 #[cfg(test)]
 mod tests {
+    use std::pin::{Pin, pin};
+    use std::task::{Context, Waker};
+    use std::time::Instant;
+
     use super::*;
 
     fn started_now() -> Container {
@@ -132,37 +140,37 @@ mod tests {
         Container::new("/nowhere".into(), record)
     }
 
+    /// Polls a future once, and returns whether it has finished. Unlike a measured time, the result does not depend on
+    /// the computer's speed.
+    fn is_ready(future: Pin<&mut impl Future>) -> bool {
+        future.poll(&mut Context::from_waker(Waker::noop())).is_ready()
+    }
+
     #[tokio::test]
-    async fn who_waits_for_the_removal_gets_it_at_once() {
+    async fn a_removal_is_delayed_unless_a_client_waits_for_it() {
+        let begun = Instant::now();
         let container = started_now();
-        let waiter = container.removal_waiters.join();
-        let begun = std::time::Instant::now();
-        container.before_removal().await;
-        assert!(begun.elapsed() < SHORTEST_LIFE / 2);
+        let waiter = container.expect_removal();
+        assert!(is_ready(pin!(container.before_removal())));
         drop(waiter);
         container.before_removal().await;
         assert!(begun.elapsed() >= SHORTEST_LIFE / 2);
     }
 
-    #[tokio::test]
-    async fn who_comes_late_cuts_the_wait_short() {
-        let container = started_now();
-        let begun = std::time::Instant::now();
-        let late = async {
-            tokio::task::yield_now().await;
-            container.removal_waiters.join()
-        };
-        let _ = tokio::join!(container.before_removal(), late);
-        assert!(begun.elapsed() < SHORTEST_LIFE / 2);
+    #[test]
+    fn a_client_that_begins_to_wait_ends_the_delay() {
+        let waiters = RemovalWaiters::default();
+        let mut delay = pin!(waiters.until_any());
+        assert!(!is_ready(delay.as_mut()));
+        let _waiter = waiters.join();
+        assert!(is_ready(delay));
     }
 
     #[tokio::test]
-    async fn an_end_ends_the_wait_for_output() {
+    async fn an_exit_ends_the_wait_for_output() {
         let container = started_now();
         container.record().exited(Default::default(), false);
-        let begun = std::time::Instant::now();
-        container.first_output().await;
-        assert!(begun.elapsed() < OUTPUT);
+        assert!(is_ready(pin!(container.first_output())));
         container.record().state.started_at -= 1_000_000_000;
         assert_eq!(container.younger_than(OUTPUT), None);
     }
