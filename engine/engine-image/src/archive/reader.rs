@@ -421,7 +421,7 @@ fn parse_time(text: &[u8]) -> io::Result<(i64, u32)> {
     let digits: String = fraction.chars().chain("000000000".chars()).take(9).collect();
     let nanos: u32 = digits.parse().map_err(|_| invalid())?;
     match (text.starts_with('-'), nanos) {
-        (true, 1..) => Ok((seconds - 1, 1_000_000_000 - nanos)),
+        (true, 1..) => Ok((seconds.checked_sub(1).ok_or_else(invalid)?, 1_000_000_000 - nanos)),
         _ => Ok((seconds, nanos)),
     }
 }
@@ -500,4 +500,10 @@ fn only_the_whole_name_makes_a_file_a_directory() {
         assert_eq!(reader.content_bytes(4).expect("valid"), b"text");
         assert_eq!(reader.next_entry().expect("valid").expect("an entry").kind, Kind::Folder);
     }
+}
+
+#[test]
+fn a_time_before_1970_is_rounded_down_and_must_fit() {
+    assert_eq!(parse_time(b"-1.25").expect("valid"), (-2, 750_000_000));
+    assert!(parse_time(format!("{}.5", i64::MIN).as_bytes()).is_err());
 }
