@@ -253,8 +253,9 @@ impl Table {
     /// workstation has that address. Any other port opens on `localhost`.
     fn open_tunnel(&self, port: MachinePort, address: IpAddr) -> (Way, Front, String) {
         if port.protocol == Protocol::Udp {
-            let note =
-                format!("it is published on {address} of the machine only, where UDP from here does not get");
+            let note = format!(
+                "it is published only on the machine's address {address}, to which UDP cannot be forwarded"
+            );
             return (Way::Closed, Front::default(), note);
         }
         let listen = |here| self.login.listen(here, SocketAddr::new(address, port.port));
