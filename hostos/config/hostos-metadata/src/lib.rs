@@ -3,6 +3,8 @@
 //!
 //! - **DigitalOcean**: `/metadata/v1/user-data`, and everything else as `/metadata/v1.json`
 //! - **EC2**: a session token first (IMDSv2), then `/latest/user-data` and `/latest/meta-data/…`
+//! - **Hetzner**: `/hetzner/v1/userdata` and `/hetzner/v1/metadata/…`
+//! - **OpenStack**: `/openstack/latest/user_data`, `/openstack/latest/meta_data.json` and `/latest/meta-data/…`
 //!
 //! The cloud is identified by `ignition.platform.id=` on the kernel command line, or by the firmware's vendor. A
 //! machine outside a cloud sends no request.

@@ -135,7 +135,7 @@ pub enum Choice<'a> {
     Take(&'a Entry),
     /// The machine should install this release once the rollout reaches the machine.
     NotYet(&'a Entry),
-    /// The only newer release has failed before.
+    /// The newest release has failed before, and the machine may install no other release.
     Rejected(&'a Rejection),
 }
 
