@@ -25,7 +25,7 @@ use crate::{Control, Reservations, new_id, now};
 const BYTES_PER_TXN: usize = 512 << 10;
 const CATCH_UP: Duration = Duration::from_secs(5);
 const RETRY: Duration = Duration::from_millis(500);
-/// The longest time between two passes.
+/// The longest time that the leader waits between two reconciliation passes.
 const LONGEST_SLEEP: Duration = Duration::from_secs(60);
 
 /// The state of one term as leader. Call [`Leader::pass`] and [`Leader::wait`] alternately.

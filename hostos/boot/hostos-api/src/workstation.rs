@@ -60,7 +60,7 @@ pub struct Network {
 }
 
 impl Network {
-    /// The contents of [`NETWORK_PATH`].
+    /// Serialises the settings as JSON, in the form in which they are stored at [`NETWORK_PATH`].
     #[must_use]
     pub fn to_json(&self) -> String {
         serde_json::to_string(self).expect("addresses are plain JSON")
