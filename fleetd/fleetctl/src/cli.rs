@@ -15,7 +15,8 @@ pub(crate) struct Cli {
     pub(crate) action: Action,
 }
 
-/// Flags of every command, below its own. They are short, so that each stands in one line.
+/// The flags that every command accepts. `--help` lists them after the command's own flags. Keep their descriptions
+/// short, so that each flag fits on one line of the help.
 #[derive(Args)]
 #[command(next_help_heading = "Global options, also as FLEETCTL_ENDPOINT and so on")]
 pub(crate) struct Global {

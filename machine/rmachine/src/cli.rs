@@ -23,7 +23,7 @@ pub(crate) struct Cli {
     pub(crate) command: Command,
 }
 
-/// Flags that stand before the command.
+/// The global flags, which come before the command's name.
 #[derive(Debug, Args)]
 pub(crate) struct Global {
     /// Write debug logs to stderr

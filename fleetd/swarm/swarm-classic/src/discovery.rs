@@ -21,7 +21,7 @@ pub(crate) struct Url {
     flag: Option<String>,
 }
 
-/// Where `token://ID` is kept.
+/// The flags that choose where the engine list of a `token://ID` URL is stored.
 #[derive(Args)]
 pub(crate) struct Tokens {
     /// Service that stores tokens [default: store tokens as files in ~/.swarm]

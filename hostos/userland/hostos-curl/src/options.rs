@@ -65,7 +65,7 @@ pub(crate) struct Options {
 const NOT_WITH_FORMS: [&str; 8] =
     ["data", "data_raw", "data_binary", "data_urlencode", "json", "upload_file", "head", "get"];
 
-/// What to request.
+/// The options that define the request, such as its method and headers.
 #[derive(Debug, Args)]
 pub(crate) struct RequestOptions {
     /// Use this method
@@ -148,7 +148,7 @@ pub(crate) struct RequestOptions {
     http11: bool,
 }
 
-/// How to get there, and whom to believe.
+/// The options for connecting to the server and verifying its certificate.
 #[derive(Debug, Args)]
 pub(crate) struct ConnectionOptions {
     /// Time limit for connecting
@@ -197,7 +197,7 @@ pub(crate) struct ConnectionOptions {
     pub(crate) tls13: bool,
 }
 
-/// Where things go.
+/// The options that choose what is printed or saved, and where.
 #[derive(Debug, Args)]
 pub(crate) struct OutputOptions {
     /// Write to this file, one for each URL; - is the standard output

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-/// How the discovery service is reached.
+/// The flags for connecting to the discovery service.
 #[derive(Debug, Clone, clap::Args)]
 #[command(next_help_heading = "Discovery service")]
 #[non_exhaustive]
@@ -49,7 +49,7 @@ pub struct DiscoveryFlags {
     pub discovery_fallback: String,
 }
 
-/// Proxy mode of the v2 API.
+/// The flags for running as a proxy for the v2 API.
 #[derive(Debug, Clone, clap::Args)]
 #[command(next_help_heading = "Proxy for the v2 API")]
 #[non_exhaustive]
@@ -74,7 +74,7 @@ pub struct ProxyFlags {
     pub proxy_read_timeout: u64,
 }
 
-/// Limits and checks that few clusters change.
+/// The flags for limits and checks whose defaults suit most clusters.
 #[derive(Debug, Clone, clap::Args)]
 #[command(next_help_heading = "Limits and checks")]
 pub struct TuningFlags {
@@ -139,7 +139,7 @@ impl TuningFlags {
     }
 }
 
-/// How the log and the state are stored. Zero means the default, as in etcd.
+/// The flags that control how the log and the state are stored. For most of them, zero selects the default, as in etcd.
 #[derive(Debug, Clone, clap::Args)]
 #[command(next_help_heading = "Storage")]
 #[non_exhaustive]
@@ -180,7 +180,7 @@ pub struct StorageFlags {
     pub unsafe_no_fsync: bool,
 }
 
-/// Spans of gRPC calls for an OpenTelemetry collector.
+/// The flags for sending traces of gRPC calls to an OpenTelemetry collector.
 #[derive(Debug, Clone, clap::Args)]
 #[command(next_help_heading = "Distributed tracing")]
 #[non_exhaustive]

@@ -37,7 +37,7 @@ pub struct AmazonEc2 {
     /// Whether the profile was given as a flag, in which case it takes precedence over keys in environment variables.
     #[arg(skip)]
     pub(crate) prefers_profile: bool,
-    /// The machine is created for a cluster.
+    /// Whether the machine is created for a cluster.
     #[arg(skip)]
     pub(crate) for_cluster: bool,
     /// Region [default: as for the AWS CLI, else us-east-1]

@@ -76,7 +76,7 @@ pub struct Hetzner {
     #[arg(skip)]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) cluster_network: Option<ClusterNetwork>,
-    /// The server goes into the placement group of its cluster.
+    /// Whether the server joins its cluster's placement group.
     #[arg(skip)]
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(crate) spread: bool,

@@ -2,7 +2,7 @@
 
 use machine_control::confirm::Answer;
 
-/// Flags that answer questions.
+/// The flags that skip confirmation prompts.
 #[derive(Clone, Copy, Debug, clap::Args)]
 pub(crate) struct Force {
     /// Do not prompt for confirmation, even if a cluster would lose quorum

@@ -18,7 +18,7 @@ use time::OffsetDateTime;
 
 use crate::commands::tools::only_cluster;
 
-/// Arguments of this command.
+/// Arguments of `monitoring`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Monitoring {
     /// Cluster to monitor [default: the only cluster]

@@ -81,7 +81,7 @@ struct Serve {
     /// workstation's image for each architecture, or the `metal` image with --listen
     #[arg(long, value_name = "IMAGE")]
     image: Vec<String>,
-    /// The architecture that must have a default image, if not the workstation's.
+    /// The architecture for which a default image is required. `None` means the workstation's architecture.
     #[arg(skip)]
     arch: Option<hostos_api::Arch>,
     /// Additional kernel arguments

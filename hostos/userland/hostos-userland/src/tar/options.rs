@@ -138,7 +138,7 @@ pub(super) struct Tar {
     /// The patterns of all options that exclude, each with its position on the command line.
     #[arg(skip)]
     exclusions: Vec<(usize, String)>,
-    /// An option that applies to the following names but is not followed by any.
+    /// An option that applies only to the file names after it, but was given after the last name.
     #[arg(skip)]
     pub(super) trailing_option: Option<String>,
 }

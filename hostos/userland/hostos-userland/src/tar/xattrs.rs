@@ -13,7 +13,7 @@ const MAX_ATTRIBUTE_BYTES: usize = 64 * 1024;
 
 type Attributes = Vec<(String, Vec<u8>)>;
 
-/// Which attributes are packed and unpacked.
+/// The options that select the extended attributes to pack or unpack.
 #[derive(Debug, clap::Args)]
 pub(super) struct Selection {
     /// Pack all extended attributes, and unpack those named user.*

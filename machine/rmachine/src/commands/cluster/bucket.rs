@@ -5,7 +5,7 @@ use backup_core::{Bucket, Location};
 use clap::Args;
 use machine_control::failure::Failure;
 
-/// Flags that name a provider of S3.
+/// The flags that select the S3 server and region.
 #[derive(Debug, Args)]
 pub(super) struct Provider {
     /// URL of the S3 server [default: the cluster's setting, or AWS]

@@ -8,7 +8,7 @@ use machine_driver::{DriverInfo, Sizing};
 
 use super::size;
 
-/// What a machine of this workstation gets; the driver's own flags say the same.
+/// The flags for a new machine's memory, CPUs and disk. They are alternatives to the driver's own size flags.
 #[derive(Debug, Args)]
 pub(crate) struct Resources {
     /// Amount of memory, such as 512M or 2G.
