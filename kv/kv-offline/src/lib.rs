@@ -7,7 +7,11 @@
 
 mod copy;
 pub mod seed;
-pub mod snapshot;
+
+/// Encodes the state as a snapshot file.
+pub mod snapshot {
+    pub use kv_snapshot::write;
+}
 
 use std::{
     fs, io,

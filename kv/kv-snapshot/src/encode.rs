@@ -43,3 +43,10 @@ pub fn write(
     }
     send(Bytes::copy_from_slice(&hash.finalize()), 0)
 }
+
+/// Returns whether `file` ends with the checksum of all its other bytes, as a complete snapshot does.
+#[must_use]
+pub fn is_intact(file: &[u8]) -> bool {
+    file.split_last_chunk::<{ CHECKSUM as usize }>()
+        .is_some_and(|(body, checksum)| !body.is_empty() && Sha256::digest(body)[..] == checksum[..])
+}
