@@ -40,6 +40,9 @@ pub(crate) struct Cli {
     /// List this machine's address first, then the managers' addresses
     #[arg(long, hide = true, value_delimiter = ',')]
     pub(crate) relocate: Vec<std::net::Ipv4Addr>,
+    /// For rmachine: take part in a restore or recovery
+    #[arg(long, hide = true)]
+    pub(crate) store: Option<crate::restore::Action>,
 }
 
 /// The minimum TTL of a machine's lease. The lease is renewed four times per TTL, so a machine can stall for 3.75 s

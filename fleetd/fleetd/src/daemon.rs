@@ -16,7 +16,7 @@ use crate::config::{Cli, Config};
 use crate::credentials::{Change, Credentials};
 use crate::session::Session;
 use crate::swarm::hosted::{self, EngineSocket, Follower, moves};
-use crate::{api, endpoints, health, renewal, revocations, sign_off};
+use crate::{api, endpoints, health, renewal, restore, revocations, sign_off};
 
 const ADDRESS_INTERVAL: Duration = Duration::from_secs(5);
 
@@ -30,6 +30,9 @@ pub(crate) async fn serve(mut config: Config, cli: Cli) -> Result<()> {
     let mut engine = EngineSocket::new(&config, &cli);
     let mut searches = JoinSet::new();
     loop {
+        if restore::replace_store(&config).await {
+            config = Config::load(&cli, &|key| std::env::var(key).ok())?;
+        }
         config = hosted::complete(config);
         searches.shutdown().await;
         searches.spawn(moves::answer_searches(config.clone()));
@@ -56,7 +59,8 @@ pub(crate) async fn serve(mut config: Config, cli: Cli) -> Result<()> {
 /// Why a session ends.
 enum Ended {
     Signalled,
-    /// The machine's role or address has changed, or it has left the cluster or joined another.
+    /// The machine's role or address has changed, it has left the cluster or joined another, or its store is to be
+    /// replaced.
     MembershipChanged,
 }
 
@@ -88,6 +92,7 @@ async fn serve_session(
         let request = tokio::select! {
             ended = until_ended(cli, &reloaded, signals, &mut renewed, &mut credentials) => break ended,
             Some(()) = role_changed.recv() => break Ended::MembershipChanged,
+            () = restore::until_due(&config) => break Ended::MembershipChanged,
             () = moves::until_moved(&config) => break Ended::MembershipChanged,
             newer = reloaded.api.format.until_newer() => bail!(newer),
             request = engine.next() => request,
@@ -127,17 +132,26 @@ async fn start_session(
     };
     let mut session = Session::start(config, client, record, swarm).await?;
     let api = session.api.clone();
+    let restored = restore::finish(config.clone());
     if let Some((follower, node)) = follower.zip(session.node.clone()) {
-        if let Some(tls) = store_tls(config)? {
-            session.tasks.spawn(follower.find_stores(&node, tls));
-        }
+        let search = store_tls(config)?.map(|tls| follower.find_stores(&node, tls));
+        session.tasks.spawn(async move {
+            // During a restore, a search could find members of the replaced store.
+            restored.await;
+            if let Some(search) = search {
+                search.await;
+            }
+        });
         // This task does not wait for the check of the store's format, so that a manager can list its backups while the
         // store is down.
         session.agents.spawn(crate::backups::keep(api.clone()));
         // The follower stops with the agents, so that a machine that leaves does not react to its own removal.
         session.agents.spawn(follower.run(node, role_changed));
-    } else if let Some(identity) = renewal::identity_of(config) {
-        session.spawn(renewal::keep(api.clone(), identity, renewed));
+    } else {
+        session.tasks.spawn(restored);
+        if let Some(identity) = renewal::identity_of(config) {
+            session.spawn(renewal::keep(api.clone(), identity, renewed));
+        }
     }
     if let Some(file) = revocations::file_of(config) {
         session.spawn(revocations::keep(session.registry.clone(), api.clone(), file));

@@ -49,6 +49,7 @@ impl Checks {
         let now = OffsetDateTime::now_utc();
         let Faults { disk, manager } = self.faults.borrow().clone();
         let mut problems = Vec::from_iter(disk.into_iter().chain(manager));
+        problems.extend(crate::restore::problem());
         problems.extend(self.certificates.iter().filter_map(|file| certificate(file, now)));
         problems.extend(self.address(address));
         problems.extend(self.directories.iter().find_map(|directory| full_disk(directory)));

@@ -25,6 +25,7 @@ mod member;
 mod metrics;
 mod neighbours;
 mod renewal;
+mod restore;
 mod revocations;
 mod revoked;
 mod scheduler;
@@ -103,6 +104,9 @@ fn start(cli: config::Cli) -> anyhow::Result<()> {
     }
     if let Some((own, others)) = cli.relocate.split_first() {
         return runtime(0)?.block_on(swarm::hosted::moves::relocate(*own, others));
+    }
+    if let Some(action) = cli.store {
+        return runtime(0)?.block_on(restore::run(action));
     }
     let config = Config::load(&cli, &|key| std::env::var(key).ok())?;
     runtime(config.verbosity)?.block_on(daemon::serve(config, cli))

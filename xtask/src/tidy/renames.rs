@@ -17,6 +17,7 @@ const ALLOWED: &[&str] = &[
     "engine/engine-data/src/volumes.rs",
     "engine/engine-image/src/store/",
     "engine/engine-shim/src/log.rs",
+    "fleetd/cluster/swarm-node/src/restore/pending.rs",
     "fleetd/kubernetes/kube-addons/src/volumes/directories.rs",
     "kv/kv-store/src/redb_store.rs",
     "kv/kvd/src/logging/rotation.rs",

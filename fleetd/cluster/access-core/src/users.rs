@@ -130,6 +130,21 @@ impl Users {
         self.present.retain(|id, _| !self.removed.contains(id));
     }
 
+    /// Adds the users of a `backup`. A user whom `self` does not know may have been removed after the backup by an
+    /// administrator whose removal is lost, so that user expires at `now` and needs a new token. Returns those users by
+    /// id, as the backup has them.
+    pub fn merge_backup(&mut self, backup: &Self, now: i64) -> BTreeMap<String, User> {
+        let mut unknown = backup.present.clone();
+        unknown.retain(|id, _| !self.present.contains_key(id));
+        self.merge(backup);
+        unknown.retain(|id, user| self.present.contains_key(id) && user.valid_until > now);
+        for (_, user) in self.present.iter_mut().filter(|(id, _)| unknown.contains_key(*id)) {
+            user.valid_until = now;
+            user.version += 1;
+        }
+        unknown
+    }
+
     /// Lists the users, sorted by name.
     pub fn list(&self, authority: &str, now: i64) -> Vec<Listed> {
         let listed = |user: &User| {

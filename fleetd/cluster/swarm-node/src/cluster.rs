@@ -15,6 +15,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 use fleet_join::MemberRole;
+use kv_client::pb::RangeRequest;
 use kv_client::{Client, KeyValue, Txn, WatchOptions, compare, op};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -23,13 +24,13 @@ use tokio::sync::watch;
 use crate::record::{Record, TrustReport};
 use crate::voters;
 
-const RECORD: &str = "/_rmachine/cluster/record";
+pub(crate) const RECORD: &str = "/_rmachine/cluster/record";
 const PUBLIC: &str = "/_rmachine/cluster/public/";
-const ROOTS: &str = "/_rmachine/cluster/public/roots";
-const MANAGERS: &str = "/_rmachine/cluster/public/manager/";
-const MEMBERS: &str = "/_rmachine/cluster/public/member/";
-const ROLES: &str = "/_rmachine/cluster/public/role/";
-const REPORTS: &str = "/_rmachine/cluster/report/";
+pub(crate) const ROOTS: &str = "/_rmachine/cluster/public/roots";
+pub(crate) const MANAGERS: &str = "/_rmachine/cluster/public/manager/";
+pub(crate) const MEMBERS: &str = "/_rmachine/cluster/public/member/";
+pub(crate) const ROLES: &str = "/_rmachine/cluster/public/role/";
+pub(crate) const REPORTS: &str = "/_rmachine/cluster/report/";
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// Access to the membership keys. Every call fails if the store does not answer.
@@ -49,6 +50,21 @@ impl Cluster {
         let mut record: Record = parse(&pair)?;
         record.swarm.version.index = pair.mod_revision.try_into()?;
         Ok(Some(record))
+    }
+
+    /// Returns the record as the connected member has it, which needs no quorum.
+    pub async fn local_record(&self) -> Result<Option<Record>> {
+        self.get_local(RECORD).await
+    }
+
+    pub(crate) async fn get_local<T: DeserializeOwned>(&self, key: &'static str) -> Result<Option<T>> {
+        let request = RangeRequest { key: key.into(), serializable: true, ..Default::default() };
+        self.client().range(request).await?.kvs.first().map(parse).transpose()
+    }
+
+    /// Deletes the unused invitations of machines.
+    pub async fn delete_invitations(&self) -> Result<()> {
+        Ok(self.client().delete_prefix(crate::restore::keys::INVITATIONS).await.map(drop)?)
     }
 
     /// Writes `record` if the stored record still has the same version as `record`. Returns whether the record was

@@ -16,6 +16,8 @@ use serde::{Deserialize, Serialize};
 pub const RULES: &str = include_str!("../../../../machine/machine-core/src/store-rules.json");
 /// The name of a marker key in the store. If the key exists, units submitted by workers run only on workers.
 pub const CONFINED_WORKERS: &str = "/_rmachine/cluster/confined-workers";
+/// The key prefix under which closed prefixes are listed. kvd denies workers and readers access to each listed prefix.
+pub const CLOSED_PREFIXES: &str = "/_rmachine/closed/";
 /// A configuration line that only the store of an rmachine cluster has.
 pub(crate) const OF_A_CLUSTER: &str = "ETCD_TRUSTED_CA_FILE=/var/lib/fleet/tls/ca.pem";
 const RULES_VARIABLE: &str = "ETCD_CLIENT_CERT_RULES_FILE=";

@@ -34,6 +34,8 @@ use crate::config::Config;
 pub(crate) const NAME_PREFIX: &str = "user ";
 /// The key prefix under which managers of earlier releases look for revoked certificates.
 const REVOKED: &str = "/_coreos.com/fleet/join/revoked/";
+/// The file beside the machine's keys that holds its copy of the users.
+const FILE: &str = "users.json";
 const RETRY_DELAY: Duration = Duration::from_millis(500);
 /// How often access is checked again, and therefore how soon an expiry or a new CA takes effect.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(2);
@@ -93,7 +95,7 @@ impl Access {
         {
             return Self::default();
         }
-        let file = keys.path("users.json");
+        let file = keys.path(FILE);
         let users = load(&file).unwrap_or_else(|error| {
             tracing::warn!(%error, file = %file.display(), "users are refused until the store answers");
             Users::default()
@@ -113,6 +115,24 @@ impl Access {
             is_new
         });
     }
+}
+
+/// Returns the copy of the users on this machine's disk.
+pub(crate) fn saved_users() -> Result<Users> {
+    load(&Keys::default().path(FILE))
+}
+
+/// Merges `users` into the copy on disk. Call this only while no session runs.
+pub(crate) fn save_users(users: &Users) -> Result<()> {
+    if users.is_unused() {
+        return Ok(());
+    }
+    let mut users = users.clone();
+    // A damaged copy is replaced, as it is when the store answers.
+    users.merge(&saved_users().unwrap_or_default());
+    let file = Keys::default().path(FILE);
+    fleet_join::write_durably(&file, &serde_json::to_vec(&users)?, 0o600)
+        .with_context(|| format!("could not write {}", file.display()))
 }
 
 fn load(file: &Path) -> Result<Users> {

@@ -6,7 +6,8 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, ensure};
 use tokio::process::Command;
 
-const STORE: &str = "/var/lib/kv";
+/// The data directory of this machine's member.
+pub const STORE: &str = "/var/lib/kv";
 /// The timeout for `systemctl`, which is longer than a service's default stop timeout.
 const TIMEOUT: Duration = Duration::from_secs(100);
 
@@ -33,6 +34,11 @@ pub async fn restart_fleet() -> Result<()> {
     systemctl("restart fleet.service").await
 }
 
+/// Enables fleetd at boot.
+pub async fn enable_fleet() -> Result<()> {
+    systemctl("enable fleet.service").await
+}
+
 /// Stops the member until the next boot.
 pub async fn stop_store() -> Result<()> {
     systemctl("stop kv.service").await
@@ -41,6 +47,7 @@ pub async fn stop_store() -> Result<()> {
 /// Stops the member for good and deletes its data.
 pub async fn erase_store() -> Result<()> {
     systemctl("disable --now kv.service").await?;
+    crate::state::remove(&crate::restore::pending::previous())?;
     crate::state::remove(Path::new(STORE))
 }
 

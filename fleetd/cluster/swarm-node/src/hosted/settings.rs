@@ -80,6 +80,17 @@ pub fn configure_store(name: &str, address: IpAddr, initial_cluster: &str) -> Re
     rules::upgrade(Path::new("/etc"))
 }
 
+/// Removes kvd's assignments to the variables in `dropped`, and writes `lines`.
+pub(crate) fn edit_store(dropped: &[&str], lines: &[String]) -> Result<()> {
+    edit(KV, dropped, lines)
+}
+
+/// Returns the snapshot from which kvd creates its state, while a restore is unfinished.
+#[must_use]
+pub fn initial_snapshot() -> Option<String> {
+    value(KV, crate::restore::SNAPSHOT_VARIABLE)
+}
+
 /// Returns the store settings that rmachine gives a new manager.
 fn store_defaults(address: IpAddr) -> Vec<String> {
     let any = super::ports([0; 4].into());

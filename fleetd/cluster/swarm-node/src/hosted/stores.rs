@@ -72,6 +72,12 @@ pub fn set_hints(members: &BTreeMap<u64, IpAddr>) -> Result<()> {
 }
 
 async fn member_at(address: IpAddr, tls: Tls) -> Result<u64> {
+    let status = client_of_manager(address, tls)?.status().await?;
+    Ok(status.header.context("its status has no header")?.member_id)
+}
+
+/// Creates a client of the store member at `address`. It connects only if that member has a manager's certificate.
+pub fn client_of_manager(address: IpAddr, tls: Tls) -> Result<Client> {
     let address = super::ports(address).clients;
     let dialer = Dialer::new(move |_, _| Box::pin(connect_to_manager(address, tls.clone())));
     // The scheme is `http` because the dialer handles TLS itself.
@@ -80,7 +86,7 @@ async fn member_at(address: IpAddr, tls: Tls) -> Result<u64> {
         dialer: Some(dialer),
         ..Config::new([format!("http://{address}")])
     };
-    Ok(Client::new(config)?.status().await?.header.context("its status has no header")?.member_id)
+    Ok(Client::new(config)?)
 }
 
 /// Connects to `address` and verifies that the peer is a manager. Verifying the address is not enough: a worker also

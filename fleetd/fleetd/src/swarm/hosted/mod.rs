@@ -56,13 +56,13 @@ fn directory(config: &Config, cli: &Cli) -> Option<PathBuf> {
     cli.swarm_directory.clone().or_else(|| is_main(config).then(|| PathBuf::from(DEFAULT_DIRECTORY)))
 }
 
-fn is_main(config: &Config) -> bool {
+pub(crate) fn is_main(config: &Config) -> bool {
     config.etcd_key_prefix == fleet_registry::DEFAULT_PREFIX
         && config.listen.iter().any(|it| it == FLEET_SOCKET)
 }
 
 /// Whether the machine's daemons are as rmachine configured them, so that fleetd may change them.
-fn is_managed(config: &Config) -> bool {
+pub(crate) fn is_managed(config: &Config) -> bool {
     let files = ["ca.pem", "cert.pem", "key.pem"].map(|name| Some(Keys::default().path(name)));
     is_main(config)
         && config.tls == files
