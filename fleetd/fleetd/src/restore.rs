@@ -58,8 +58,9 @@ fn export() -> Result<()> {
     let store = Path::new(services::STORE);
     match StateCopy::take(store, None, store.parent().unwrap_or(store)) {
         Ok(copy) => kv_offline::snapshot::write(copy.view(), &[], |piece, _| output.write_all(&piece))?,
+        Err(error) if stores::own_member().is_some() => return Err(error.into()),
         Err(error) => {
-            // A new store has no log until it has a quorum.
+            // A new member has neither an identity nor a log until the other members have confirmed it.
             let snapshot = settings::initial_snapshot().and_then(|file| std::fs::read(file).ok());
             output.write_all(&snapshot.ok_or(error)?)?;
         }

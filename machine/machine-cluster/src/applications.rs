@@ -15,10 +15,10 @@ use machine_pki::Certificate;
 use machine_types::MachineName;
 use scaled_timeout::scaled;
 use serde::{Deserialize, Serialize};
+use swarm_node::rules::CLOSED_PREFIXES;
 use time::{Duration, OffsetDateTime};
 
 use crate::backup;
-use crate::hardening::CLOSED_PREFIXES;
 
 const RECORDS: &str = "/_coreos.com/fleet/join/application/";
 const REVOKED: &str = "/_coreos.com/fleet/join/revoked/";
@@ -137,41 +137,10 @@ impl<'a> Applications<'a> {
 
     pub fn revoke(&self, issued: &Issued) -> Result<(), Failure> {
         self.put(format!("{REVOKED}{}", issued.serial), issued)?;
-        let mut all = self.remembered()?;
+        let mut all = remembered(self.context, self.cluster)?;
         all.push(issued.clone());
         let file = self.context.store.cluster(self.cluster).join(REMEMBERED);
         Ok(machine_store::write_atomic(&file, serde_json::json!(all).to_string().as_bytes(), 0o600)?)
-    }
-
-    /// Writes this workstation's earlier revocations to the store again, and warns if that fails. Call this after a
-    /// recovery or restore that may have lost them.
-    pub(crate) fn repeat_revocations(&self) {
-        let written = self.write_remembered();
-        machine_control::failure::warn(
-            written.map_err(|it| it.within("revoked certificates may be valid again")),
-        );
-    }
-
-    fn write_remembered(&self) -> Result<(), Failure> {
-        for issued in self.remembered()? {
-            self.put(format!("{REVOKED}{}", issued.serial), &issued)?;
-        }
-        if self.list()?.iter().any(|(_, state)| matches!(state, State::Valid | State::Expiring)) {
-            eprintln!(
-                "warning: a certificate that another workstation revoked may be valid again: see `rmachine cluster cert ls {}`",
-                self.cluster
-            );
-        }
-        Ok(())
-    }
-
-    fn remembered(&self) -> Result<Vec<Issued>, Failure> {
-        let file = self.context.store.cluster(self.cluster).join(REMEMBERED);
-        if !machine_store::is_there(&file)? {
-            return Ok(Vec::new());
-        }
-        serde_json::from_slice(&machine_store::read(&file)?)
-            .map_err(|error| Failure::because(format!("{} is damaged", file.display()), &error))
     }
 
     /// Returns the certificate problems for `status`. An unreachable store is not included, since `status` reports that
@@ -199,6 +168,17 @@ impl<'a> Applications<'a> {
             result.map_err(|error| Failure::because(format!("the kv of `{}` failed", self.member), &error))
         })
     }
+}
+
+/// Returns the certificates that this workstation has revoked. A restore or a recovery keeps them revoked even if every
+/// store that knew of it is lost.
+pub(crate) fn remembered(context: &Context, cluster: &MachineName) -> Result<Vec<Issued>, Failure> {
+    let file = context.store.cluster(cluster).join(REMEMBERED);
+    if !machine_store::is_there(&file)? {
+        return Ok(Vec::new());
+    }
+    serde_json::from_slice(&machine_store::read(&file)?)
+        .map_err(|error| Failure::because(format!("{} is damaged", file.display()), &error))
 }
 
 /// Returns one line for each application that needs a new certificate.

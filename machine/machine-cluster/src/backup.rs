@@ -25,6 +25,19 @@ pub fn save(context: &Context, cluster: &MachineName, machine: &Machine, file: &
     })
 }
 
+/// Calls the member on `machine`.
+pub(crate) fn with_client<T>(
+    context: &Context,
+    cluster: &MachineName,
+    machine: &Machine,
+    work: impl AsyncFnOnce(&Client) -> anyhow::Result<T>,
+) -> Result<T, Failure> {
+    tasks::runtime()?.block_on(async {
+        let done = work(&client(context, cluster, machine)?).await;
+        done.map_err(|error| Failure::new(format!("the kv of `{}` failed: {error:#}", machine.record.name)))
+    })
+}
+
 /// Creates a client of the member on `machine`. Call it inside a runtime.
 pub(crate) fn client(context: &Context, cluster: &MachineName, machine: &Machine) -> Result<Client, Failure> {
     let unreached = format!("machine `{}` has no kv that is reached", machine.record.name);

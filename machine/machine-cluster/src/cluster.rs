@@ -88,7 +88,27 @@ pub fn save(context: &Context, cluster: &Cluster) -> Result<(), Failure> {
     let mut text = serde_json::to_vec_pretty(cluster).expect("a cluster is plain JSON");
     text.push(b'\n');
     machine_store::write_atomic(&dir.join(RESERVED), reserved(cluster).as_bytes(), 0o600)?;
-    Ok(machine_store::write_atomic(&file(context, &cluster.name), &text, 0o600)?)
+    machine_store::write_atomic(&file(context, &cluster.name), &text, 0o600)?;
+    tracing::debug!(target: "step", cluster = %cluster.name, "record saved");
+    Ok(())
+}
+
+/// Records that `founders` have started a new store with this token.
+pub(crate) fn note_new_store(
+    context: &Context,
+    name: &MachineName,
+    founders: &[MachineName],
+    token: &str,
+) -> Result<(), Failure> {
+    let _lock = lock(context, name)?;
+    let mut record = load(context, name)?;
+    token.clone_into(&mut record.token);
+    record.discovery.clear();
+    for (name, member) in &mut record.members {
+        member.founder = founders.contains(name);
+        member.complete |= member.founder;
+    }
+    save(context, &record)
 }
 
 /// Returns all clusters, sorted by name.

@@ -44,17 +44,21 @@ pub(crate) fn start(machine: &Machine, role: MemberRole) -> Result<(), Failure> 
 pub(crate) fn set_store_aside(machine: &Machine) -> Result<Option<String>, Failure> {
     // A new host does not have the unit yet.
     let script = r#"systemctl stop kv.service >/dev/null
-        found=$(for dir in /var/lib/kv /var/lib/fleet/backups; do test -z "$(ls -A $dir)" || echo $dir; done)
+        found=$(for dir in /var/lib/kv /var/lib/kv-restore /var/lib/fleet/backups; do test -z "$(ls -A $dir)" || echo $dir; done)
         test -n "$found" || exit 0
         kept=$(mktemp -d /var/lib/rmachine-former-$(date -u +%Y%m%d)-XXXXXX) && mv $found $kept/ && echo $kept"#;
     let output = shell(machine)?.root(script)?;
     Ok(output.lines().find(|line| line.starts_with("/var/lib/rmachine-former-")).map(str::to_owned))
 }
 
+/// Stops a machine's daemons, and keeps them from starting at boot.
+pub(crate) fn disable(machine: &Machine) -> Result<(), Failure> {
+    run_as_root(machine, "systemctl disable --now fleet.service kv.service")
+}
+
 /// Stops the daemons of a former member and deletes its keys. Failures are printed as warnings.
 pub fn stop(machine: &Machine) {
-    let command = "systemctl disable --now fleet.service kv.service && rm -rf /var/lib/fleet/tls";
-    if let Err(failure) = run_as_root(machine, command) {
+    if let Err(failure) = disable(machine).and_then(|()| run_as_root(machine, "rm -rf /var/lib/fleet/tls")) {
         eprintln!("warning: the daemons of `{}` may still run: {}", machine.record.name, failure.message);
     }
 }

@@ -8,14 +8,12 @@ use machine_control::failure::Failure;
 use machine_control::machine::Machine;
 use machine_control::ssh;
 use machine_types::MachineName;
-use swarm_node::rules::CONFINED_WORKERS;
+use swarm_node::rules::{CLOSED_PREFIXES, CONFINED_WORKERS};
 
 use crate::applications::{Applications, State};
 use crate::connection::{Connection, TIMEOUT};
 use crate::{cluster, keys, quorum};
 
-/// The key prefix under which closed prefixes are listed. kvd denies workers and readers access to each listed prefix.
-pub(crate) const CLOSED_PREFIXES: &str = "/_rmachine/closed/";
 /// A command that succeeds only on a release that supports the hardening rules. `fleetctl create-key` was added in the
 /// same release as those rules.
 const CHECK_RELEASE: &str = "PATH=/opt/rmachine/bin:$PATH; fleetctl create-key --help";

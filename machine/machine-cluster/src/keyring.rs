@@ -26,14 +26,12 @@ pub(crate) struct Keyring {
     data_key: Option<DataKey>,
 }
 
-/// What a restored store needs so that the present managers can read its secrets.
-pub(crate) enum Secrets {
-    /// The swarm's current record already has the backup's data key, as it does after a CA rotation.
-    InPresentRecord,
-    /// The backup's record, sealed under the present CA.
-    Resealed(Box<Record>),
-    /// None of this cluster's CAs can decrypt the backup's secrets.
-    Unreadable,
+/// The swarm's record for a restored store.
+pub(crate) struct Chosen {
+    /// The record. Without one, the managers write a new record.
+    pub(crate) record: Option<Record>,
+    /// Whether the present managers can read the backup's secrets with it.
+    pub(crate) opens_secrets: bool,
 }
 
 impl Keyring {
@@ -83,22 +81,31 @@ impl Keyring {
         Ok(self)
     }
 
-    /// Decides how to read the secrets of a backup that was taken under a CA other than the current one.
-    pub(crate) fn open(&self, mut backup: Record, present: Option<&Record>) -> Secrets {
-        // A swarm's data key never changes, even if another workstation has rotated the CA.
-        if present.is_some_and(|it| !it.swarm.id.is_empty() && it.swarm.id == backup.swarm.id) {
-            return Secrets::InPresentRecord;
-        }
-        if let Some(key) = self.data_key.as_ref().and_then(|saved| saved.of(&backup)) {
-            backup.seal_under(&self.present, &key);
-        } else if !self.former.iter().any(|former| backup.replace_root(former, &self.present).is_ok()) {
-            return Secrets::Unreadable;
-        }
+    /// Chooses the swarm's record for a restored store. The result trusts the CAs that the cluster trusts now, and no
+    /// former one, even if the backup was taken during a rotation.
+    pub(crate) fn choose(&self, backup: Option<Record>, present: Option<Record>) -> Chosen {
         let data_key = |record: &Record| record.data_key(&self.present).ok();
-        if present.and_then(data_key) == data_key(&backup) {
-            return Secrets::InPresentRecord;
+        let present = present.filter(|record| data_key(record).is_some());
+        let readable = |record| Chosen { record, opens_secrets: true };
+        let Some(mut backup) = backup else { return readable(present) };
+        let trusted = present.as_ref().map_or_else(|| vec![self.present.pair().cert.clone()], Record::roots);
+        if trusted.len() == 1 && backup.roots() == trusted {
+            return readable(Some(backup));
         }
-        Secrets::Resealed(Box::new(backup))
+        // A swarm's data key never changes, even if another workstation has rotated the CA.
+        if present.as_ref().is_some_and(|it| !it.swarm.id.is_empty() && it.swarm.id == backup.swarm.id) {
+            return readable(present);
+        }
+        let mut authorities = self.former.iter().chain([&self.present]);
+        let key = self.data_key.as_ref().and_then(|saved| saved.of(&backup));
+        let Some(key) = key.or_else(|| authorities.find_map(|ca| backup.data_key(ca).ok())) else {
+            return Chosen { record: present, opens_secrets: false };
+        };
+        if present.as_ref().and_then(data_key).as_ref() == Some(&key) {
+            return readable(present);
+        }
+        backup.seal_under(&self.present, &key);
+        readable(Some(backup))
     }
 }
 
@@ -188,16 +195,32 @@ mod tests {
         let keyring = Keyring::load(directory.path()).unwrap();
 
         let backup = record(&old);
-        for present in [None, Some(&record(&new))] {
-            let Secrets::Resealed(resealed) = keyring.open(backup.clone(), present) else {
-                panic!("the backup's record was not sealed again");
-            };
+        for present in [None, Some(record(&new))] {
+            let resealed = keyring.choose(Some(backup.clone()), present).record.unwrap();
             assert!(resealed.data_key(&new).unwrap() == backup.data_key(&old).unwrap());
             assert_eq!(resealed.roots(), [new.pair().cert.clone()]);
         }
-        let mut rotated = backup.clone();
-        rotated.begin_rotation(&old, &new).unwrap();
-        assert!(matches!(keyring.open(backup, Some(&rotated)), Secrets::InPresentRecord));
-        assert!(matches!(keyring.open(record(&authority("other")), None), Secrets::Unreadable));
+        let chosen = keyring.choose(Some(record(&authority("other"))), None);
+        assert!(!chosen.opens_secrets && chosen.record.is_none());
+    }
+
+    #[test]
+    fn a_restore_neither_begins_a_rotation_again_nor_undoes_one() {
+        let old = authority("old");
+        let keyring = Keyring { present: authority("new"), former: Vec::new(), data_key: None };
+        let new = &keyring.present;
+        let mut rotating = record(&old);
+        rotating.begin_rotation(&old, new).unwrap();
+        let mut rotated = rotating.clone();
+        rotated.replace_root(&old, new).unwrap();
+        for present in [None, Some(rotated.clone())] {
+            let chosen = keyring.choose(Some(rotating.clone()), present).record.unwrap();
+            assert_eq!(chosen.roots(), rotated.roots());
+            assert!(chosen.data_key(new).unwrap() == rotating.data_key(&old).unwrap());
+        }
+        let mut rotating_again = rotated.clone();
+        rotating_again.begin_rotation(new, &authority("newer")).unwrap();
+        let chosen = keyring.choose(Some(rotated), Some(rotating_again.clone())).record.unwrap();
+        assert_eq!(chosen.roots(), rotating_again.roots());
     }
 }

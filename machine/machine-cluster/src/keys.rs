@@ -94,6 +94,12 @@ pub fn authority_pair(context: &Context, name: &MachineName) -> Result<Pair, Fai
     Ok(cluster_keys(context, name)?.0)
 }
 
+/// Returns the fingerprint of the CA in a cluster's directory.
+pub(crate) fn ca_fingerprint(dir: &Path) -> Option<String> {
+    let pem = fleet_join::canonical_pem(&std::fs::read_to_string(dir.join("ca.pem")).ok()?).ok()?;
+    Some(swarm_node::fingerprint(&pem))
+}
+
 /// Renews the workstation's certificate in a cluster's directory when less than a third of its life is left.
 pub(crate) fn renew_client(dir: &Path) -> Result<(), Failure> {
     if is_login(dir) {

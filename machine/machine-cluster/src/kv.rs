@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
+use base64::prelude::{BASE64_STANDARD, Engine as _};
 use cluster_core::members::Change;
 pub use cluster_core::members::Member as KvMember;
 use fleet_client::Request;
@@ -153,6 +154,7 @@ impl Kv {
                 other => return Err(Failure::new(format!("{other:?} is not a supported change of members"))),
             };
             self.any(&format!("/v3/cluster/member/{verb}"), &request)?;
+            tracing::debug!(target: "step", verb, "members changed");
         }
         Ok(())
     }
@@ -213,6 +215,18 @@ impl Kv {
             (name.clone(), answer)
         });
         self.runtime.block_on(futures_util::future::join_all(calls))
+    }
+
+    /// Returns the values of the keys below `prefix`.
+    pub(crate) fn get_prefix(&self, prefix: &str) -> Result<BTreeMap<Vec<u8>, Vec<u8>>, Failure> {
+        let end = kv_client::prefix_end(prefix.as_bytes());
+        let request =
+            json!({ "key": BASE64_STANDARD.encode(prefix), "range_end": BASE64_STANDARD.encode(end) });
+        let answer = self.any("/v3/kv/range", &request)?;
+        let bytes =
+            |value: &Value| BASE64_STANDARD.decode(value.as_str().unwrap_or_default()).unwrap_or_default();
+        let pairs = answer["kvs"].as_array().into_iter().flatten();
+        Ok(pairs.map(|pair| (bytes(&pair["key"]), bytes(&pair["value"]))).collect())
     }
 
     /// Returns the names of the raised alarms.
@@ -323,9 +337,10 @@ impl Kv {
     /// Sends a change to the fleet. If the fleet does not know the target, that counts as success.
     fn change_fleet(&self, request: Request) -> Result<(), Failure> {
         match self.call_fleet(request) {
-            Ok(_) | Err(RequestError::Unknown { .. }) => Ok(()),
-            Err(error) => Err(error.into()),
+            Ok(_) | Err(RequestError::Unknown { .. }) => tracing::debug!(target: "step", "fleet changed"),
+            Err(error) => return Err(error.into()),
         }
+        Ok(())
     }
 
     /// Replaces the workers' join token with one that is valid for `life`.

@@ -6,7 +6,7 @@
 //! | the record, and a client of the members | [`cluster`], [`kv`] |
 //! | adding machines | [`plan`], [`member`], [`join`], [`joined`], [`discovery`] |
 //! | removing machines | [`membership`], [`leave`] |
-//! | several workstations | [`roster`], [`turn`] |
+//! | several workstations | [`roster`], [`turn`], [`unfinished`] |
 //! | state | [`quorum`], [`health`], [`liveness`], [`roles`] |
 //! | certificates | [`keys`], [`authority`], [`applications`], [`hardening`], [`rotation`] |
 //! | network | [`switch`], [`routing`], [`firewall`], [`ports`], [`addresses`], [`moved`] |
@@ -18,7 +18,6 @@
 //! commands.
 
 pub mod addresses;
-mod admissions;
 pub mod applications;
 pub mod applied;
 pub mod authority;
@@ -49,6 +48,7 @@ pub mod plan;
 pub mod ports;
 pub mod quorum;
 pub mod recover;
+mod replacement;
 pub mod restore;
 pub mod roles;
 pub mod roster;
@@ -56,4 +56,5 @@ pub mod rotation;
 pub mod routing;
 pub mod switch;
 pub mod turn;
+pub mod unfinished;
 pub mod users;

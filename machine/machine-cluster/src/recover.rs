@@ -1,50 +1,41 @@
 //! Implements `rmachine cluster recover`, for a store that has lost most members and so cannot even remove them. A new
-//! store is started from the data of one surviving machine; the other machines leave the cluster and may join again.
-//! The data is copied to the workstation first, so an interruption loses nothing.
+//! store is started from the data of one surviving manager. The other managers leave the cluster, and may join again.
+//!
+//! The survivor completes the new store by itself. Releasing the other managers needs a workstation, so the new store
+//! has a note of them until that is done.
 
 use std::process::ExitCode;
 use std::time::Duration;
 
-use fleet_join::MemberRole;
 use machine_control::confirm::{self, Answer};
 use machine_control::context::Context;
-use machine_control::failure::Failure;
-use machine_control::machine::{READY_LIMIT, locked};
+use machine_control::failure::{self, Failure};
+use machine_control::machine::{Machine, READY_LIMIT, locked};
 use machine_control::progress::Printer;
 use machine_control::ssh;
-use machine_core::cluster::{Cluster, Entry, Member};
+use machine_core::cluster::{Cluster, Member};
+use machine_core::quorum::Quorum;
+use machine_store::Lock;
 use machine_types::{MachineName, State};
+use swarm_node::restore::Testimony;
 use uuid::Uuid;
 
-use crate::applications::Applications;
-use crate::backup::save;
-use crate::daemons::{self, run_as_root};
 use crate::join::Start;
-use crate::kv::{Kv, eventually};
+use crate::keyring::Keyring;
+use crate::kv::Kv;
 use crate::leave::detach;
-use crate::member::{announce, configure, wait_until_voting};
-use crate::plan::Plan;
+use crate::member::wait_for_fleet;
 use crate::quorum::observe;
-use crate::{authority, cluster, detached, kubernetes, moved, roles, users};
+use crate::replacement::{self, Manager, Replacement, Sources, StoreCopy};
+use crate::unfinished::{Command, Note};
+use crate::{authority, cluster, daemons, detached, joined, kubernetes, moved, roles, roster, users};
 
-/// How long to wait for the kv of a machine that was just started.
-const ANSWER: Duration = Duration::from_secs(30);
+/// The timeout for querying whether a machine runs. Most of them are off.
+const STATE_TIMEOUT: Duration = Duration::from_secs(3);
 /// The file in the cluster's directory that holds the store's data from the last recovery.
 const COPY: &str = "recovery.db";
-/// The amount by which a recovery raises the store's revision. Clients may have seen newer revisions than the recovered
-/// data has, and this amount is large enough to overtake them all.
-pub(crate) const REVISION_BUMP: u64 = kv_api::restored::REVISION_BUMP.unsigned_abs();
-/// The command that tests whether an earlier recovery was interrupted after it had stopped the store and moved its data
-/// aside.
-const IS_SET_ASIDE: &str = "test -d /var/lib/kv-recovery/old";
-/// The command that stops the old store and moves its data aside until the new store serves. If an earlier attempt has
-/// already moved the old data, the command deletes that attempt's new data instead.
-pub(crate) const SET_ASIDE: &str = "systemctl stop kv.service && mkdir -p /var/lib/kv && if test -d /var/lib/kv-recovery/old; then rm -rf /var/lib/kv; \
-    else mv /var/lib/kv /var/lib/kv-recovery/old; fi";
-pub(crate) const SNAPSHOT: &str = "/var/lib/kv-recovery/snapshot.db";
-pub(crate) const CLEAN_UP: &str = "sed -i -e /^ETCD_INITIAL_SNAPSHOT=/d -e /^ETCD_BUMP_REVISION=/d /etc/kv.env && rm -rf /var/lib/kv-recovery && sync";
 
-/// Recovers the cluster `name` from the data of the machine `from`. It is safe to repeat the call.
+/// Recovers the cluster `name` from the data of the machine `from`. Any administrator can repeat the call.
 pub fn recover(
     context: &Context,
     name: &MachineName,
@@ -52,59 +43,62 @@ pub fn recover(
     answer: Answer,
     start: Start,
 ) -> Result<ExitCode, Failure> {
-    let mut record = cluster::load(context, name)?;
-    check_member(&record, from)?;
+    recover_from(context, name, Some(from), answer, start)
+}
+
+/// Recovers a cluster as [`recover`] does. Without `from`, the running manager with the newest data is chosen.
+pub fn recover_from(
+    context: &Context,
+    name: &MachineName,
+    from: Option<&MachineName>,
+    answer: Answer,
+    start: Start,
+) -> Result<ExitCode, Failure> {
+    let record = cluster::load(context, name)?;
+    from.map(|from| check_member(&record, from)).transpose()?;
     moved::follow_cluster(context, name);
     let quorum = observe(context, &record)?.quorum;
     if quorum.has_majority() {
-        return Err(Failure::new(format!(
-            "the kv of cluster `{name}` has a majority: there is nothing to recover"
-        ))
-        .hint(
-            "replace a lost machine with `rmachine rm NAME` and `rmachine create --cluster CLUSTER NAME`",
-        ));
+        let Ok(Some(note)) = Command::Recover.note(context, name) else {
+            return Err(Failure::new(format!(
+                "the kv of cluster `{name}` has a majority: there is nothing to recover"
+            ))
+            .hint(
+                "replace a lost machine with `rmachine rm NAME` and `rmachine create --cluster CLUSTER NAME`",
+            ));
+        };
+        Printer::new(name).step("finishing its recovery");
+        return finish(context, name, &note);
     }
+    let mut managers = record.clone();
     let demoted = roles::demoted(context, &record);
-    record.members.retain(|name, _| !demoted.contains(name));
-    check_member(&record, from)?;
-    let others: Vec<String> = record
+    managers.members.retain(|name, member| !member.worker && !demoted.contains(name));
+    let named_lock = from.map(|from| {
+        check_member(&managers, from)?;
+        confirm_loss(&managers, &quorum, from, answer)?;
+        start_survivor(context, from, start)
+    });
+    let named_lock = named_lock.transpose()?;
+    let survivors = Survivors::find(context, &record, &managers, from)
+        .map_err(|failure| failure.within(&format!("cluster `{name}` is not recovered")))?;
+    // A worker that is off could not report its role.
+    let stored = &survivors.newest().admissions;
+    managers
         .members
-        .iter()
-        .filter(|(other, member)| *other != from && !member.worker)
-        .map(|(other, _)| other.to_string())
-        .collect();
-    let what = format!(
-        "{quorum}. Cluster `{name}` continues with what `{from}` has; {} leave it, and what only they know is lost",
-        if others.is_empty() { "all other managers".to_owned() } else { others.join(", ") }
-    );
-    let hint = format!(
-        "{}; to recover in any case: `rmachine cluster recover {name} --from {from} -f`",
-        quorum.advice().split(';').next().unwrap_or_default()
-    );
-    confirm::or_refuse(answer, Failure::new(what).hint(hint))?;
-    restart(context, name, from, &demoted, start).map_err(|failure| {
-        let again = format!("`rmachine cluster recover {name} --from {from}` can be repeated");
+        .retain(|name, it| !joined::fleet_id(context, name, it).is_some_and(|id| stored.is_worker(&id)));
+    let _lock = match named_lock {
+        Some(lock) => lock,
+        None => {
+            confirm_loss(&managers, &quorum, survivors.chosen.name(), answer)?;
+            context.lock(survivors.chosen.name())?
+        }
+    };
+    let note = restart(context, &record, &managers, survivors).map_err(|failure| {
+        let again = format!("`rmachine cluster recover {name}` can be repeated, from any workstation");
         let hint = if failure.hint.is_empty() { again } else { format!("{}\nhint: {again}", failure.hint) };
-        failure.within(&format!("cluster `{name}` is not recovered")).hint(hint)
+        failure.within(&format!("the recovery of cluster `{name}` is unfinished")).hint(hint)
     })?;
-    // `from` may have been off when a user was removed, or a certificate revoked.
-    machine_control::failure::warn(eventually(context, ANSWER, || users::repeat_removals(context, name)));
-    Applications::new(context, name, from).repeat_revocations();
-    users::note(context, name, &format!("recover from `{from}`"));
-    users::advise_review(context, name);
-    kubernetes::setup::await_restored(context, name);
-    eprintln!("hint: a copy of the data is kept in {}", context.store.cluster(name).join(COPY).display());
-    eprintln!("hint: add machines with `rmachine create --cluster {name} NAME`");
-    if !others.is_empty() {
-        eprintln!(
-            "hint: add those that still start with `rmachine cluster join {name} {}`",
-            others.join(" ")
-        );
-        eprintln!(
-            "hint: `rmachine cluster rm -f {name}` removes them too, except after `rmachine cluster leave NAME`"
-        );
-    }
-    Ok(ExitCode::SUCCESS)
+    finish(context, name, &note)
 }
 
 fn check_member(record: &Cluster, from: &MachineName) -> Result<(), Failure> {
@@ -118,92 +112,208 @@ fn check_member(record: &Cluster, from: &MachineName) -> Result<(), Failure> {
         .hint(format!("its members are {}", names.join(", "))))
 }
 
-fn restart(
-    context: &Context,
-    name: &MachineName,
-    from: &MachineName,
-    demoted: &[MachineName],
-    start: Start,
-) -> Result<(), Failure> {
-    let (mut machine, _lock) = locked(context, from)?;
-    let printer = Printer::new(from);
+/// Locks a machine, and starts it unless it runs.
+fn start_survivor(context: &Context, name: &MachineName, start: Start) -> Result<Lock, Failure> {
+    let (mut machine, lock) = locked(context, name)?;
     if machine.state(READY_LIMIT)? != State::Running {
+        let printer = Printer::new(name);
         printer.step("starting");
         start(context, &mut machine, &printer, READY_LIMIT)?;
     }
-    if authority::is_unknown_to(context, name, &ssh::shell(&machine)?) {
-        authority::copy(context, name, std::slice::from_ref(&machine))?;
+    Ok(lock)
+}
+
+fn confirm_loss(
+    managers: &Cluster,
+    quorum: &Quorum,
+    from: &MachineName,
+    answer: Answer,
+) -> Result<(), Failure> {
+    let name = &managers.name;
+    let others: Vec<&str> =
+        managers.members.keys().filter(|it| *it != from).map(MachineName::as_str).collect();
+    let what = format!(
+        "{quorum}. Cluster `{name}` continues with what `{from}` has; {} leave it, and what only they know is lost",
+        if others.is_empty() { "all other managers".to_owned() } else { others.join(", ") }
+    );
+    let hint = format!(
+        "{}; to recover in any case: `rmachine cluster recover {name} --from {from} -f`",
+        quorum.advice().split(';').next().unwrap_or_default()
+    );
+    confirm::or_refuse(answer, Failure::new(what).hint(hint))
+}
+
+/// What the machines that still run have.
+struct Survivors {
+    chosen: Manager,
+    data: StoreCopy,
+    /// Another manager's store, if it is newer than `data`. It has the more recent revocations.
+    newer: Option<StoreCopy>,
+    testimonies: Vec<Testimony>,
+}
+
+impl Survivors {
+    fn newest(&self) -> &StoreCopy {
+        self.newer.as_ref().unwrap_or(&self.data)
     }
-    let copy = context.store.cluster(name).join(COPY);
-    if let Err(failure) = eventually(context, ANSWER, || save(context, name, &machine, &copy)) {
-        // The store may be down because an interrupted recovery stopped it. That recovery saved the data first.
-        let is_saved = machine_store::is_there(&copy)? && run_as_root(&machine, IS_SET_ASIDE).is_ok();
-        if !is_saved {
-            return Err(failure);
-        }
-    }
-    ssh::shell(&machine)?.write(SNAPSHOT, 0o600, &machine_store::read(&copy)?)?;
-    printer.step("its data is saved");
-    let (left, ids) = reset_membership(context, name, from, demoted)?;
-    for other in &left {
-        if context.store.has(other)? {
-            let machine = detach(context, other)?;
-            // The machine is most likely off. If it is running, its old store must not keep running beside the new one.
-            if machine.state(Duration::from_secs(3)).is_ok_and(|state| state == State::Running) {
-                let stopped = run_as_root(&machine, "systemctl disable --now fleet.service kv.service");
-                stopped.map_err(|failure| failure.within(&format!("the daemons of `{other}` still run")))?;
+
+    fn find(
+        context: &Context,
+        record: &Cluster,
+        managers: &Cluster,
+        from: Option<&MachineName>,
+    ) -> Result<Self, Failure> {
+        let name = &record.name;
+        let mut testimonies = Vec::new();
+        let mut stores = Vec::new();
+        for (machine, answer) in query_all(context, record, from) {
+            let is_required = from == Some(machine);
+            let answer = match answer {
+                Ok(answer) => answer,
+                Err(failure) if is_required => return Err(failure),
+                Err(_) => continue,
+            };
+            if !managers.members.contains_key(machine) {
+                testimonies.push(replacement::removals_only(context, name, answer.testimony));
+                continue;
+            }
+            testimonies.push(answer.testimony.clone());
+            match StoreCopy::without_quorum(context, name, &answer) {
+                Ok(copy) => stores.push((answer, copy)),
+                Err(failure) if is_required => return Err(failure),
+                Err(failure) => eprintln!("warning: {}", failure.message),
             }
         }
+        // The sort is stable, so every workstation chooses the same of two equal stores.
+        stores.sort_by_key(|(_, copy)| std::cmp::Reverse(copy.revision));
+        let index = stores.iter().position(|(_, copy)| from.is_none_or(|from| copy.machine == *from));
+        let (chosen, data) = stores.remove(index.ok_or_else(|| {
+            Failure::new("no manager with data answers over ssh").hint(format!(
+                "start one, or name it with `--from`; if all have lost their data: `rmachine cluster restore {name} FILE`"
+            ))
+        })?);
+        let newer = stores.into_iter().next().map(|(_, copy)| copy).filter(|it| it.revision > data.revision);
+        Ok(Self { chosen, data, newer, testimonies })
     }
-    let plan = Plan::of_one(name, from, Entry::Found, MemberRole::Manager);
-    let address = announce(context, &plan, &machine, &printer)?;
-    run_as_root(&machine, SET_ASIDE)?;
-    configure(context, &plan, &machine, address)?;
-    run_as_root(&machine, &begin_with_snapshot(REVISION_BUMP))?;
-    daemons::start(&machine, MemberRole::Manager)?;
-    wait_until_voting(context, &plan, &machine, &printer)?;
-    printer.step("serves the cluster's kv alone");
-    let kv = Kv::of(context, name)?;
-    for id in ids {
-        if let Err(failure) = kv.remove_machine(id) {
-            eprintln!("warning: the certificate of a lost machine is still good: {}", failure.message);
-        }
-    }
-    if let Err(failure) = run_as_root(&machine, CLEAN_UP) {
-        eprintln!("warning: `/var/lib/kv-recovery` stays on `{from}`: {}", failure.message);
-    }
-    Ok(())
 }
 
-/// Returns the command that makes kvd start from [`SNAPSHOT`] and raise its revision by `bump`. Clients may have seen
-/// revisions that are newer than the snapshot. Raising the revision ends their watches, so that they read their keys
-/// again.
-pub(crate) fn begin_with_snapshot(bump: u64) -> String {
-    format!(
-        "sed -i -e /^ETCD_INITIAL_SNAPSHOT=/d -e /^ETCD_BUMP_REVISION=/d /etc/kv.env && \
-         echo ETCD_INITIAL_SNAPSHOT={SNAPSHOT} >> /etc/kv.env && echo ETCD_BUMP_REVISION={bump} >> /etc/kv.env"
-    )
-}
-
-/// Records that the cluster has one manager, and returns the names and ids of the machines that left.
-fn reset_membership(
+/// Queries the cluster's machines in parallel. The machine `running` is known to run.
+fn query_all<'a>(
     context: &Context,
-    name: &MachineName,
-    from: &MachineName,
-    demoted: &[MachineName],
-) -> Result<(Vec<MachineName>, Vec<Uuid>), Failure> {
+    record: &'a Cluster,
+    running: Option<&MachineName>,
+) -> Vec<(&'a MachineName, Result<Manager, Failure>)> {
+    let query = |name: &MachineName| {
+        let machine = Machine::load(context, name)?;
+        if running != Some(name)
+            && (!cluster::is_managed(&machine) || machine.state(STATE_TIMEOUT)? != State::Running)
+        {
+            return Err(Failure::new("it is not reached"));
+        }
+        Manager::query(machine)
+    };
+    std::thread::scope(|scope| {
+        let queries: Vec<_> = record.members.keys().map(|name| (name, scope.spawn(|| query(name)))).collect();
+        queries
+            .into_iter()
+            .map(|(name, query)| (name, query.join().expect("a query does not panic")))
+            .collect()
+    })
+}
+
+/// Starts the new store, and returns its note of what is left to do.
+fn restart(
+    context: &Context,
+    record: &Cluster,
+    managers: &Cluster,
+    survivors: Survivors,
+) -> Result<Note, Failure> {
+    let Survivors { chosen, data, newer, testimonies } = &survivors;
+    let name = &record.name;
+    let from = &data.machine;
+    let printer = Printer::new(from);
+    if authority::is_unknown_to(context, name, &ssh::shell(&chosen.machine)?) {
+        authority::copy(context, name, std::slice::from_ref(&chosen.machine))?;
+    }
+    if let Some(newer) = newer {
+        eprintln!("warning: `{}` has newer data than `{from}`; only its revocations are kept", newer.machine);
+    }
+    let lost: Vec<MachineName> = managers.members.keys().filter(|other| *other != from).cloned().collect();
+    let machines = lost.iter().filter_map(|other| record.members[other].machine).collect();
+    let note = Note { arguments: format!("--from {from}"), machines, ca: None };
+
+    data.save(&context.store.cluster(name).join(COPY))?;
+    printer.step("its data is saved");
+    let sources = Sources {
+        cluster: record,
+        data: &data.bytes,
+        present: Some(survivors.newest()),
+        testimonies: testimonies.clone(),
+        keyring: &Keyring::of(context, name)?,
+        lost: &lost,
+        remainder: (Command::Recover, Some(&note)),
+    };
+    let replacement = Replacement::prepare(context, sources, std::slice::from_ref(chosen))?;
+    replacement.deliver(&printer)?;
+    replacement.wait()?;
+    printer.step("serves the cluster's kv alone");
+    cluster::note_new_store(context, name, std::slice::from_ref(from), replacement.token())?;
+    eprintln!("hint: a copy of the data is kept in {}", context.store.cluster(name).join(COPY).display());
+    // `from` may have been off when a user was removed, or a certificate revoked.
+    if !lost.is_empty() && data.admissions.has_applications() {
+        replacement::warn_of_applications(name);
+    }
+    if !lost.is_empty() && !data.admissions.users().present.is_empty() {
+        eprintln!(
+            "warning: a user whose removal only the lost managers knew is back: see `rmachine cluster user ls {name}`"
+        );
+    }
+    Ok(note)
+}
+
+/// Releases the former managers, and then deletes the note of them.
+fn finish(context: &Context, name: &MachineName, note: &Note) -> Result<ExitCode, Failure> {
+    let left = release(context, name, &note.machines)?;
+    let managers = Vec::from_iter(Kv::of(context, name)?.statuses().into_keys());
+    wait_for_fleet(context, name, &managers)?;
+    roster::sync(context, name);
+    users::note(context, name, &format!("recover {}", note.arguments.trim_start_matches('-')));
+    Command::Recover.set(context, name, None)?;
+    kubernetes::setup::await_restored(context, name);
+    eprintln!("hint: add machines with `rmachine create --cluster {name} NAME`");
+    if !left.is_empty() {
+        eprintln!("hint: add those that still start with `rmachine cluster join {name} {}`", left.join(" "));
+        eprintln!(
+            "hint: `rmachine cluster rm -f {name}` removes them too, except after `rmachine cluster leave NAME`"
+        );
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+/// Takes the machines with these ids out of the workstation's records, and returns their names.
+fn release(context: &Context, name: &MachineName, ids: &[Uuid]) -> Result<Vec<String>, Failure> {
+    let is_lost = |member: &Member| member.machine.is_some_and(|id| ids.contains(&id));
+    let mut members = cluster::load(context, name)?.members;
+    members.retain(|_, member| is_lost(member));
+    detached::add(context, name, ids)?;
+    for other in members.keys() {
+        if !context.store.has(other)? {
+            continue;
+        }
+        let machine = Machine::load(context, other)?;
+        // The machine is most likely off. If it is running, its old store must not keep running beside the new one.
+        if machine.state(STATE_TIMEOUT).is_ok_and(|state| state == State::Running) {
+            let stopped = daemons::disable(&machine);
+            failure::warn(stopped.map_err(|it| it.within(&format!("the daemons of `{other}` still run"))));
+        }
+        detach(context, other)?;
+    }
     let _lock = cluster::lock(context, name)?;
     let mut record = cluster::load(context, name)?;
-    let before = record.members.clone();
-    let mut left = record.restart_from(from, Uuid::new_v4().simple().to_string());
-    left.retain(|name| !demoted.contains(name));
-    for (name, member) in before.iter().filter(|(name, _)| demoted.contains(name)) {
-        record.members.insert(name.clone(), Member { founder: false, ..member.clone() });
-    }
-    let ids: Vec<Uuid> = left.iter().filter_map(|name| before.get(name)?.machine).collect();
-    detached::add(context, name, &ids)?;
+    // A manager that was never created has no id.
+    record.members.retain(|_, member| !is_lost(member) && (member.worker || member.machine.is_some()));
     cluster::save(context, &record)?;
-    Ok((left, ids))
+    Ok(members.keys().map(MachineName::to_string).collect())
 }
 
 #[cfg(test)]

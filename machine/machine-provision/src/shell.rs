@@ -127,6 +127,8 @@ impl Shell {
         let (exit, output, errors) = outcome
             .map_err(|_| late())?
             .map_err(|error| DriverError::failed("the ssh session broke").source(error))?;
+        // The command is left out, because it may contain a secret.
+        tracing::debug!(target: "step", code = exit.code(), "command ran over ssh");
         if exit.code() == 0 {
             return Ok(String::from_utf8_lossy(&output).trim().to_owned());
         }

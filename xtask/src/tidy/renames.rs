@@ -33,6 +33,7 @@ const ALLOWED: &[&str] = &[
     "machine/machine-store/src/leftovers.rs",
     "machine/machine-store/src/snapshot.rs",
     "machine/machine-store/src/store.rs",
+    "machine/machine-cluster/src/replacement/copies.rs",
     "machine/machine-cluster/src/restore.rs",
     // Replace links and sockets.
     "fleetd/cluster/swarm-node/src/hosted/keys.rs",

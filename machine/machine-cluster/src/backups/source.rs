@@ -15,7 +15,6 @@ use machine_control::machine::Machine;
 use machine_control::ssh;
 use machine_control::tasks::runtime;
 use machine_provision::quote;
-use sha2::{Digest as _, Sha256};
 
 use super::data_key::DataKey;
 use crate::kubernetes;
@@ -101,20 +100,18 @@ impl Fetched {
         if snapshot.starts_with(b"age-encryption.org/") {
             return Err(Failure::new(format!("{origin} is encrypted")).hint("name its key with `--key FILE`"));
         }
-        match snapshot.split_last_chunk::<32>() {
-            Some((body, checksum)) if !body.is_empty() && Sha256::digest(body)[..] == checksum[..] => {
-                Ok(Self {
-                    arguments: origin.clone(),
-                    origin,
-                    snapshot,
-                    authority: None,
-                    data_key: None,
-                    kubernetes: None,
-                })
-            }
-            _ => Err(Failure::new(format!("{origin} is not a backup of a store, or is damaged"))
-                .hint("use a file from `rmachine cluster backup` or `kvctl snapshot save`")),
+        if !kv_snapshot::is_intact(&snapshot) {
+            return Err(Failure::new(format!("{origin} is not a backup of a store, or is damaged"))
+                .hint("use a file from `rmachine cluster backup` or `kvctl snapshot save`"));
         }
+        Ok(Self {
+            arguments: origin.clone(),
+            origin,
+            snapshot,
+            authority: None,
+            data_key: None,
+            kubernetes: None,
+        })
     }
 }
 

@@ -9,7 +9,6 @@ use std::path::{Path, PathBuf};
 
 use machine_control::context::Context;
 use machine_control::failure::{self, Failure};
-use machine_control::machine::Machine;
 use machine_core::files;
 use machine_kubernetes::Installation;
 use machine_types::MachineName;
@@ -98,7 +97,7 @@ pub(crate) fn check(
 pub(crate) fn make_way(
     context: &Context,
     name: &MachineName,
-    managers: &[Machine],
+    managers: &[MachineName],
     copy: &Path,
 ) -> Result<(), Failure> {
     if !write(context, name, copy)? {
@@ -108,7 +107,7 @@ pub(crate) fn make_way(
         remove_file(&machine.place.dir.join(files::KUBERNETES))?;
         let Err(failure) = run_as_root(&machine, REMOVE) else { continue };
         let node = &machine.record.name;
-        if managers.iter().any(|manager| manager.record.name == *node) {
+        if managers.contains(node) {
             return Err(failure.within(&format!("could not remove Kubernetes from `{node}`")));
         }
         eprintln!("warning: `{node}` keeps the former Kubernetes: {}", failure.message);

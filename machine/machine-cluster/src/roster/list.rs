@@ -7,6 +7,7 @@ use machine_control::joined::Origin;
 use machine_core::cluster::Member;
 use machine_types::MachineName;
 use serde::{Deserialize, Serialize};
+use swarm_node::restore::keys::CARRIED_OVER;
 use uuid::Uuid;
 
 pub(super) const FORMAT: u32 = 1;
@@ -19,7 +20,7 @@ pub(super) struct List {
     /// The number of changes to `machines` so far.
     pub(super) serial: u64,
     /// The id of the store that the list was written to. If the list is found in a store with another id, it was
-    /// restored from a backup.
+    /// restored from a backup, unless the id is [`CARRIED_OVER`].
     pub(super) store_id: u64,
     pub(super) machines: Entries,
 }
@@ -57,8 +58,9 @@ impl List {
     /// Chooses between the stored list and the cached list. The stored list wins, unless a restore has rolled it back
     /// or replaced it with another cluster's list.
     pub(super) fn newest(stored: Option<&Self>, cached: Option<&Self>, store_id: u64) -> Self {
+        let is_of_a_backup = |list: &Self| ![store_id, CARRIED_OVER].contains(&list.store_id);
         let newest = match (stored, cached) {
-            (Some(stored), Some(cached)) if stored.store_id != store_id || stored.serial < cached.serial => {
+            (Some(stored), Some(cached)) if is_of_a_backup(stored) || stored.serial < cached.serial => {
                 Some(cached)
             }
             _ => stored.or(cached),
@@ -155,6 +157,7 @@ mod tests {
             assert_eq!(List::newest(restored, Some(&cached), 8), list(5, 8, "a1 c3"));
         }
         let later = list(6, 8, "c3");
+        assert_eq!(List::newest(Some(&list(6, CARRIED_OVER, "c3")), Some(&cached), 8), later);
         assert_eq!(List::newest(Some(&later), Some(&cached), 8), later);
     }
 }

@@ -20,13 +20,11 @@ use machine_core::ports::KV_PORT;
 use machine_types::MachineName;
 use machine_workstation::socket;
 use serde_json::{Value, json};
+use swarm_node::restore::keys::MACHINE_LIST as KEY;
 
 use crate::connection::{self, Connection};
 use crate::{cluster, keys, kv};
 
-/// The store key that holds the list. The key is chosen to suit the access rules of every release: readers can read it,
-/// and workers cannot write it.
-const KEY: &str = "/_coreos.com/fleet/admin/machines";
 /// The key prefix that maps each machine id to the account in which fleetd authorises the administrators' ssh keys.
 const SSH_ACCOUNTS: &str = "/_rmachine/cluster/public/ssh-account/";
 /// The file in a cluster's directory that caches the list.

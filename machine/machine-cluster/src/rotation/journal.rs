@@ -23,6 +23,11 @@ impl Journal {
         self.directory.exists()
     }
 
+    /// Returns the stored value of this name, if it exists and is readable.
+    pub(super) fn get<T: DeserializeOwned>(&self, name: &str) -> Option<T> {
+        serde_json::from_slice(&std::fs::read(self.directory.join(name)).ok()?).ok()
+    }
+
     /// Performs a step unless it has succeeded before.
     pub(super) fn once(&self, step: &str, work: impl FnOnce() -> Result<(), Failure>) -> Result<(), Failure> {
         self.value(&format!("done-{step}"), work)
@@ -44,6 +49,7 @@ impl Journal {
         }
         let value = create()?;
         self.file(name, &serde_json::json!(value).to_string())?;
+        tracing::debug!(target: "step", name, "journal written");
         Ok(value)
     }
 

@@ -30,9 +30,12 @@ use machine_types::MachineName;
 
 use crate::applications::{Applications, State};
 use crate::roster::records;
-use crate::{cluster, joined, moved, quorum, turn};
+use crate::unfinished::{Command, Note};
+use crate::{cluster, joined, keys, moved, quorum, turn};
 
 const MEMBERS_TIMEOUT: Duration = Duration::from_secs(10);
+/// The journal's value for the fingerprint of the CA under which the rotation began.
+const BEGUN_UNDER: &str = "begun-under";
 
 struct Rotation<'a> {
     context: &'a Context,
@@ -62,7 +65,14 @@ pub fn rotate(
         printer: Printer::new(cluster),
         limit,
     };
-    if rotation.journal.exists() {
+    if rotation.journal.exists() && !is_unfinished(context, cluster) {
+        eprintln!(
+            "note: the cluster has got another CA since this workstation began a rotation, so that one is void"
+        );
+        rotation.journal.remove()?;
+    }
+    // The journal of release 0.5.0 does not say under which CA it was begun until it replaces that CA.
+    if !known_cas(&rotation.journal).is_empty() {
         rotation.printer.step("continuing its rotation");
     } else {
         let losses = rotation.check().map_err(|failure| failure.within("no key was replaced"))?;
@@ -82,9 +92,19 @@ pub fn rotate(
     })
 }
 
-/// Returns whether this storage path has begun a rotation and not finished it.
+/// Returns whether this storage path has begun a rotation and not finished it. A rotation no longer counts once the
+/// storage path has a CA that the rotation neither began with nor created.
 pub fn is_unfinished(context: &Context, cluster: &MachineName) -> bool {
-    Journal::of(context, cluster).exists()
+    let journal = Journal::of(context, cluster);
+    let known = known_cas(&journal);
+    let is_void = keys::ca_fingerprint(&context.store.cluster(cluster))
+        .is_some_and(|own| !known.is_empty() && !known.contains(&own));
+    journal.exists() && !is_void
+}
+
+/// Returns the fingerprints of the CAs that a rotation began with and has created.
+fn known_cas(journal: &Journal) -> Vec<String> {
+    journal.get(BEGUN_UNDER).into_iter().chain(root::fingerprints(journal)).collect()
 }
 
 impl Rotation<'_> {
@@ -123,6 +143,9 @@ impl Rotation<'_> {
     }
 
     fn run(&self) -> Result<(), Failure> {
+        if known_cas(&self.journal).is_empty() {
+            self.journal.value(BEGUN_UNDER, || self.note_in_store())?;
+        }
         let old_keys: Vec<String> = self.journal.value("old-login-keys", || ssh::held_keys(self))?;
         self.journal.once("boot-keys", || ssh::discard_boot_keys(self))?;
         self.on_each("host-key", |machine| ssh::replace_host_key(self, machine))?;
@@ -130,8 +153,10 @@ impl Rotation<'_> {
         self.journal.once("engines-ca", || engines::replace_authority(self))?;
         self.on_each("engine", |machine| engines::replace_keys(self, machine))?;
         self.journal.once("root", || root::replace(self))?;
+        self.journal.once("note-again", || self.note_in_store().map(drop))?;
         self.on_each("ssh-again", |machine| ssh::finish(self, machine, &old_keys))?;
         self.journal.once("kubernetes", || kubernetes::replace(self))?;
+        Command::Rotate.set(self.context, self.cluster, None)?;
         self.journal.remove()?;
         // End the open ssh sessions last, because this command may itself be running in one.
         for machine in self.machines()? {
@@ -140,6 +165,14 @@ impl Rotation<'_> {
         }
         self.printer.step("all its keys are replaced");
         Ok(())
+    }
+
+    /// Tells the holders of the present CA's certificates that a rotation is unfinished. Returns that CA's fingerprint.
+    fn note_in_store(&self) -> Result<Option<String>, Failure> {
+        let note =
+            Note { ca: keys::ca_fingerprint(&self.context.store.cluster(self.cluster)), ..Note::default() };
+        Command::Rotate.set(self.context, self.cluster, Some(&note))?;
+        Ok(note.ca)
     }
 
     fn machines(&self) -> Result<Vec<Machine>, Failure> {

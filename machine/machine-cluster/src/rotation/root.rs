@@ -13,23 +13,32 @@ use swarm_node::cluster::Cluster as Swarm;
 use swarm_node::fingerprint;
 use time::OffsetDateTime;
 
-use super::Rotation;
-use crate::admissions::INVITATIONS;
+use super::{Journal, Rotation};
 use crate::connection::{self, Connection, TIMEOUT};
 use crate::kv::{self, eventually};
 use crate::{authority, cluster, joined, keyring, keys, roles, users};
+
+const OLD_ROOT: &str = "old-root";
+const NEW_ROOT: &str = "new-root";
+
+/// Returns the fingerprints of the old and the new CA, as far as the journal has them.
+pub(super) fn fingerprints(journal: &Journal) -> impl Iterator<Item = String> {
+    let new = journal.get::<[String; 2]>(NEW_ROOT).map(|[cert, _]| cert);
+    let roots = journal.get::<String>(OLD_ROOT).into_iter().chain(new);
+    roots.filter_map(|root| Some(fingerprint(&fleet_join::canonical_pem(&root).ok()?)))
+}
 
 pub(super) fn replace(rotation: &Rotation<'_>) -> Result<(), Failure> {
     let Rotation { context, cluster, journal, .. } = rotation;
     let directory = context.store.cluster(cluster);
     let now = OffsetDateTime::now_utc();
     let failed = |error| Failure::because("could not create the cluster's new CA", &error);
-    let old_root: String = journal.value("old-root", || {
+    let old_root: String = journal.value(OLD_ROOT, || {
         let old = keys::authority_pair(context, cluster)?;
         keyring::keep(&directory, &old)?;
         Ok(old.cert)
     })?;
-    let [cert, key]: [String; 2] = journal.value("new-root", || {
+    let [cert, key]: [String; 2] = journal.value(NEW_ROOT, || {
         // The new root needs a unique subject, because revocation lists are matched to their root by subject.
         let new = Authority::create(&swarm_node::new_id(), now).map_err(failed)?;
         Ok([new.pair().cert.clone(), new.pair().key.clone()])
@@ -48,7 +57,7 @@ pub(super) fn replace(rotation: &Rotation<'_>) -> Result<(), Failure> {
     eventually(context, TIMEOUT * 3, || connect().map(drop).or_else(|_| begin(rotation, &new)))?;
     eventually(context, rotation.limit, || check_followed(rotation, &connect()?, &cert))?;
     eventually(context, TIMEOUT * 3, || {
-        connect()?.call(async |client| client.delete_prefix(INVITATIONS).await)
+        connect()?.call(async |client| Swarm(client.clone()).delete_invitations().await)
     })?;
     if keys::is_login(&directory) {
         return eventually(context, TIMEOUT * 3, || users::enrol_again(context, cluster, &new));

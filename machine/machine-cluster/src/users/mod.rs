@@ -123,28 +123,6 @@ pub fn note(context: &Context, cluster: &MachineName, action: &str) {
     }
 }
 
-/// Repeats the removals of users after a restore or a recovery, since the managers may have lost the recent ones.
-pub(crate) fn repeat_removals(context: &Context, cluster: &MachineName) -> Result<(), Failure> {
-    let ids = remembered(context, cluster)?;
-    if ids.is_empty() {
-        return Ok(());
-    }
-    let repeated = call::<Value>(&answering(context, cluster)?, post("/access/removed", &ids));
-    repeated
-        .map(drop)
-        .map_err(|failure| failure.within("removed users may be back; see `rmachine cluster user ls`"))
-}
-
-/// Advises the operator to review the users after a recovery. The recovery may have undone a user's removal. If another
-/// workstation removed that user, this workstation may not know of the removal.
-pub(crate) fn advise_review(context: &Context, cluster: &MachineName) {
-    if list(context, cluster).is_ok_and(|users| !users.is_empty()) {
-        eprintln!(
-            "warning: a user whom another workstation removed may be back: see `rmachine cluster user ls {cluster}`"
-        );
-    }
-}
-
 /// Syncs the list of removed users, so that the cluster and this workstation know the same removals.
 fn exchange_removals(context: &Context, cluster: &MachineName, kv: &Kv) -> Result<(), Failure> {
     let mut ids: BTreeSet<String> = call(kv, Request::get("/access/removed"))?;
@@ -160,7 +138,8 @@ fn exchange_removals(context: &Context, cluster: &MachineName, kv: &Kv) -> Resul
     Ok(machine_store::write_atomic(&file, json!(ids).to_string().as_bytes(), 0o600)?)
 }
 
-fn remembered(context: &Context, cluster: &MachineName) -> Result<BTreeSet<String>, Failure> {
+/// Returns the ids of the users whom this workstation knows to be removed.
+pub(crate) fn remembered(context: &Context, cluster: &MachineName) -> Result<BTreeSet<String>, Failure> {
     let file = context.store.cluster(cluster).join(REMOVED);
     if !machine_store::is_there(&file)? {
         return Ok(BTreeSet::new());

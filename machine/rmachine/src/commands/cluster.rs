@@ -158,9 +158,9 @@ struct Leave {
 struct Recover {
     /// Name of the cluster
     name: MachineName,
-    /// Recover the cluster from this machine's data
+    /// Manager whose data to use [default: the running one with the newest data]
     #[arg(long, value_name = "MACHINE")]
-    from: MachineName,
+    from: Option<MachineName>,
     #[command(flatten)]
     force: Force,
 }
@@ -240,7 +240,7 @@ pub(crate) fn run(context: &Context, args: &ClusterArgs) -> Result<ExitCode, Fai
         Action::Start(args) => power::start(context, args),
         Action::Stop(args) => power::stop(context, &args.name),
         Action::Recover(args) => {
-            recover::recover(context, &args.name, &args.from, args.force.answer(), bring_up)
+            recover::recover_from(context, &args.name, args.from.as_ref(), args.force.answer(), bring_up)
         }
         Action::Backup(args) => backup::backup(context, args),
         Action::Backups(args) => backups::run(context, args),

@@ -250,10 +250,7 @@ pub(super) fn look(context: &Context, name: &MachineName) -> Result<Value, Failu
         .iter()
         .filter(|member| machine_of(&kept, member).is_none() && !unobserved.contains(&member.id));
     problems.extend(unknown.map(|member| unknown_member(name, member)));
-    if machine_cluster::rotation::is_unfinished(context, name) {
-        problems
-            .push(format!("some of its old keys may still work: `rmachine cluster rotate {name}` continues"));
-    }
+    problems.extend(machine_cluster::unfinished::problems(context, name, &kv));
     let alarms = kv.alarms().unwrap_or_default();
     problems.extend(alarms.iter().map(|alarm| format!("alarm {alarm}")));
     let failed = units.iter().filter(|unit| unit["systemdActiveState"] == "failed");
