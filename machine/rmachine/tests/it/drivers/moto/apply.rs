@@ -2,6 +2,7 @@
 //! plan.
 
 use super::IMPORT_BUSYBOX;
+use super::interruptions::Cut;
 use super::rig::Cloud;
 
 /// The cluster file's machines. The YAML anchor `server` is prepended to this text.
@@ -40,7 +41,7 @@ fn machines_follow_their_file() {
         &cloud,
         "$a\\  - { <<: *server, names: [b], role: manager }\\n  - { <<: *server, names: [c], role: worker }",
     );
-    kill_at(&cloud, "", "joining cluster");
+    assert!(cloud.interrupt("apply -y git/cluster.yaml", Cut::kill_at("joining cluster")));
     apply(&cloud, "", "create manager b; create worker c");
 
     // Upgrading restarts the managers, which keeps the quorum with three managers but not with two.
@@ -63,7 +64,7 @@ fn machines_follow_their_file() {
     cloud.ok("printf 'variant: fcos\\nversion: 1.5.0\\n' > git/host.bu; rmachine kvctl put kept yes");
     edit(&cloud, r"s/\[b\]/[b], ignition: host.bu/");
     assert!(apply(&cloud, "", "").contains("`--prune` would remove machine b"));
-    kill_at(&cloud, "--prune", "Successfully removed b");
+    assert!(cloud.interrupt("apply -y --prune git/cluster.yaml", Cut::kill_at("Successfully removed b")));
     apply(&cloud, "--prune", "create manager b");
     exported_file_changes_nothing(&cloud);
 
@@ -294,15 +295,6 @@ fn apply(cloud: &Cloud, flags: &str, expected: &str) -> String {
     let steps = output.lines().filter_map(|line| line.strip_prefix("  ")?.split(" from ").next());
     assert_eq!(steps.collect::<Vec<_>>().join("; "), expected);
     output
-}
-
-/// Kills a run as soon as it has printed `text`.
-fn kill_at(cloud: &Cloud, flags: &str, text: &str) {
-    cloud.ok(&format!(
-        ": > log; rmachine apply -y {flags} git/cluster.yaml > log 2>&1 &
-        timeout 120 sh -c 'until grep -q \"{text}\" log; do sleep 0.05; done' || true
-        cat log; kill -9 $!; ! wait $!"
-    ));
 }
 
 fn exported_file_changes_nothing(cloud: &Cloud) {

@@ -7,6 +7,7 @@ mod backups;
 mod guides;
 mod hetzner;
 mod images;
+mod interruptions;
 mod kubernetes;
 mod moves;
 mod owners;

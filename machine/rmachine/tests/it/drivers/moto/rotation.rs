@@ -1,6 +1,7 @@
 //! Tests `cluster rotate` by checking what curl and OpenSSH can still do with a copy of the old storage path.
 
 use super::IMPORT_BUSYBOX;
+use super::interruptions::Cut;
 use super::rig::Cloud;
 
 pub(super) const ALL_PORTS: &str = "22 2376 2379 49153";
@@ -48,21 +49,15 @@ fn an_interrupted_rotation_locks_a_copy_out_and_keeps_services_and_backups() {
     assert_eq!(open_ports(&cloud, "stolen", "a"), ALL_PORTS);
 
     hold(&cloud, "ssh", "rmachine -s stolen ssh w 'echo open; sleep 900'");
-    let interrupt = |file: &str, delay: u8| {
-        cloud.ok(&format!(
-            "rmachine cluster rotate -f prod &
-             timeout 120 sh -c 'until ls .rmachine/clusters/prod/rotation/{file} 2> /dev/null; do sleep 0.05; done'
-             sleep {delay}; kill -9 $!"
-        ));
-    };
-    for file in ["login-key-*", "done-engines-ca", "done-engine-*"] {
-        interrupt(file, 0);
+    let interrupt = |step| assert!(cloud.interrupt("cluster rotate -f prod", Cut::kill_at(step)));
+    for step in ["\"login-key-", "done-engines-ca", "done-engine-"] {
+        interrupt(step);
     }
     let curl = "curl -skvN --cert stolen/clusters/prod/cert.pem --key stolen/clusters/prod/key.pem https://$(rmachine ip a)";
     hold(&cloud, "events", &format!("{curl}:49153/events"));
     hold(&cloud, "watch", &format!(r#"{curl}:2379/v3/watch -d '{{"create_request":{{"key":"YQ=="}}}}'"#));
     cloud.ok("! ls *.ended");
-    interrupt("client.pem", 1);
+    interrupt("replacing its CA");
     cloud.prints("rmachine cluster rotate prod", "continuing its rotation");
     cloud.eventually("ls ssh.ended events.ended watch.ended");
     cloud.ok("! rmachine -s stolen status --cluster prod");

@@ -94,7 +94,7 @@ fn a_restore_of_a_stopped_or_lost_store_keeps_a_certificate_revoked() {
     cloud.ok("rmachine cluster backup prod backup.db");
     cloud.ok("rmachine cluster cert revoke prod db");
     cloud.ok("rmachine ssh a sudo systemctl stop fleet kv");
-    cloud.prints("rmachine cluster restore -f prod backup.db", "no member answered");
+    cloud.ok("rmachine cluster restore -f prod backup.db");
     cloud.prints("rmachine cluster cert ls prod", "revoked");
 
     cloud.ok("rmachine rm -f a");

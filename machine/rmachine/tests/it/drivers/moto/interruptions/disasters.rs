@@ -1,0 +1,84 @@
+//! Tests restores and recoveries whose machines misbehave: they are cut off, restart, or have lost or older data.
+
+use super::stories::{RECOVER, RESTORE, Story};
+use super::{Cut, DELIVERED, FIRST, SECOND};
+
+#[test]
+#[ignore = "needs root: `cargo xtask test` provides for it"]
+fn a_manager_that_misses_the_beginning_of_a_restore_follows_after_a_restart() {
+    let Some(cloud) = RESTORE.start() else { return };
+    cloud.ok(r#"rmachine ssh b "sudo nft 'table ip cut { chain output { type filter hook output priority 0;
+        ip daddr != 127.0.0.1 tcp dport 2379 reject with tcp reset; }; }'""#);
+    assert!(cloud.interrupt(RESTORE.command, Cut::kill_at(DELIVERED)));
+    cloud.eventually(
+        "rmachine -s second status --cluster prod 2>&1 | grep '`a`: its store is being restored'",
+    );
+    cloud.ok("for host in a b; do rmachine ssh $host 'sudo systemctl kill -s KILL fleet kv'; done
+        rmachine ssh b sudo nft delete table ip cut");
+    RESTORE.wait_for_outcome(&cloud, SECOND);
+    for host in ["a", "b"] {
+        cloud.eventually(&format!(
+            r#"test "$(rmachine ssh {host} 'sudo ls /var/lib/kv-restore; grep SNAPSHOT /etc/kv.env')" = previous"#
+        ));
+    }
+
+    // The copy from before the interrupted restore still undoes it after a repetition.
+    cloud.prints(&format!("rmachine {}", RESTORE.command), "before-retry.db");
+    cloud.ok("rmachine cluster restore -f prod .rmachine/clusters/prod/before-restore.db");
+    assert_eq!(cloud.ok("rmachine kvctl get key --print-value-only"), "later");
+}
+
+#[test]
+#[ignore = "needs root: `cargo xtask test` provides for it"]
+fn a_restore_revives_nothing_that_a_colleague_revoked_if_the_stores_are_stopped_or_lost() {
+    let Some(cloud) = RESTORE.start() else { return };
+    let on_managers =
+        |command: &str| cloud.ok(&format!("for host in a b; do rmachine ssh $host sudo {command}; done"));
+    on_managers("systemctl stop fleet kv");
+    RESTORE.repeat(&cloud, FIRST);
+
+    on_managers("systemctl stop fleet kv");
+    on_managers("rm -r /var/lib/kv/member/wal /var/lib/kv/member/state");
+    cloud.prints(&format!("rmachine {}", RESTORE.command), "no manager's store could be read");
+    let outcome = RESTORE.outcome.replace("token kept", "token new").leak();
+    Story { outcome, ..RESTORE }.wait_for_outcome(&cloud, FIRST);
+    cloud.eventually("rmachine ssh a \"sudo sh -c 'test -d /var/lib/kv-restore/replaced-*/member'\"");
+}
+
+#[test]
+#[ignore = "needs root: `cargo xtask test` provides for it"]
+fn a_second_recovery_takes_the_newest_data_and_not_what_the_first_left() {
+    let story = Story { machines: "a b c", prepare: |_| {}, ..RECOVER };
+    let Some(cloud) = story.start() else { return };
+    let stop = |hosts: &str| {
+        cloud.ok(&format!("for host in {hosts}; do rmachine ssh $host sudo systemctl stop fleet kv; done"))
+    };
+    stop("b c");
+    assert!(cloud.interrupt(story.command, Cut::kill_at(DELIVERED)));
+    cloud.ok("rmachine cluster recover -f prod; rmachine cluster join prod b c");
+    stop("a");
+    cloud.eventually("rmachine kvctl put key newer");
+    stop("b c");
+    let output = cloud.ok("rmachine cluster recover -f prod 2>&1");
+    assert!(output.contains("continues with what") && !output.contains("what `a` has"), "{output}");
+    assert_eq!(cloud.ok("rmachine kvctl get key --print-value-only"), "newer");
+    cloud.ok("ls .rmachine/clusters/prod/recovery.db .rmachine/clusters/prod/recovery.*Z.db");
+    cloud.eventually("rmachine status --cluster prod");
+}
+
+#[test]
+#[ignore = "needs root: `cargo xtask test` provides for it"]
+fn a_colleague_repeats_an_interrupted_restore_of_older_images() {
+    let Some(cloud) = RESTORE.start() else { return };
+    // The installed program is a script. Like release 0.5.0, it now refuses the flag.
+    cloud.ok(r#"for host in a b; do
+        rmachine ssh $host "sudo sed -i '1a test \"\$1\" = --store && exit 2' /opt/rmachine/bin/hostbox"
+    done"#);
+    assert!(cloud.interrupt(RESTORE.command, Cut::kill_at("stores stopped")));
+    cloud.ok("! rmachine -s second status --cluster prod");
+    RESTORE.repeat(&cloud, SECOND);
+    assert_eq!(
+        cloud.ok("rmachine ssh a 'sudo ls /var/lib/kv-restore; ! grep SNAPSHOT /etc/kv.env'"),
+        "previous"
+    );
+}
