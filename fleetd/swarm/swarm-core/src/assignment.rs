@@ -7,7 +7,7 @@ use swarm_api::{ContainerSpec, NetworkAttachmentConfig, TaskState, node_id};
 
 use crate::admit::files::{Reference, references};
 use crate::template::Context;
-use crate::{State, TaskRecord, defaults};
+use crate::{State, TaskRecord, defaults, registry_auth};
 
 /// The assignment of a task that has a machine.
 pub(crate) fn of(state: &State, task: &TaskRecord) -> Assignment {
@@ -30,7 +30,7 @@ pub(crate) fn of(state: &State, task: &TaskRecord) -> Assignment {
         container,
         resources: task.spec.resources.clone().unwrap_or_default(),
         log_driver: task.spec.log_driver.clone().or_else(default_log_driver),
-        registry_auth: service.map(|service| service.registry_auth.clone()).unwrap_or_default(),
+        registry_auth: service.map_or("", |service| registry_auth::for_task(service, &task.spec)).to_owned(),
         networks: task.networks.iter().map(interface).collect(),
         host_ports: task.host_ports.clone(),
         files: references(&task.spec).filter_map(file).collect(),

@@ -16,6 +16,7 @@ mod orchestrator;
 pub mod placement;
 pub mod platforms;
 mod records;
+pub mod registry_auth;
 pub mod render;
 mod state;
 pub mod template;

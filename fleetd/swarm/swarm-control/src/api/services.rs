@@ -3,10 +3,14 @@
 use http::StatusCode;
 use swarm_api::{ApiError, Service, ServiceSpec};
 use swarm_core::admit::{check_version, find, services};
+use swarm_core::registry_auth::Stored;
 use swarm_core::{Change, ServiceRecord, defaults, render};
 
 use super::{Call, Response, builds, created, empty, ok};
 use crate::{Control, Result, new_id, now};
+
+const CREDENTIALS_DROPPED: &str = "the service's stored credentials are for another registry, and are no longer \
+    used: if the new image needs a login, update the service with --with-registry-auth";
 
 pub(super) async fn list(control: &Control, call: &Call) -> Result<Response> {
     let filters = call.filters(&["id", "name", "label", "mode", "runtime"])?;
@@ -55,12 +59,17 @@ pub(super) async fn update(control: &Control, call: &Call, term: &str) -> Result
     let version = call.version("service")?;
     crate::autoscale::check_labels(&spec)?;
     let spec = builds::with_label(control, spec).await?;
+    let mut drops_credentials = false;
     control
         .write(&mut |state| {
             let old = find::service(state, term)?;
             check_version(&old.version, version)?;
             let new = match call.query.text("rollback") {
-                "" | "none" => services::update(state, old, spec.clone(), registry_auth(call, old)?, now()),
+                "" | "none" => {
+                    let auth = registry_auth(call, old, &spec)?;
+                    drops_credentials = auth.is_empty() && !old.registry_auth.is_empty();
+                    services::update(state, old, spec.clone(), auth, now())
+                }
                 "previous" => {
                     services::roll_back(state, old, "manually requested rollback".to_owned(), now())
                 }
@@ -69,7 +78,7 @@ pub(super) async fn update(control: &Control, call: &Call, term: &str) -> Result
             new.map(store)
         })
         .await?;
-    ok(&serde_json::json!({ "Warnings": null }))
+    ok(&serde_json::json!({ "Warnings": drops_credentials.then_some([CREDENTIALS_DROPPED]) }))
 }
 
 pub(super) async fn remove(control: &Control, term: &str) -> Result<Response> {
@@ -79,14 +88,16 @@ pub(super) async fn remove(control: &Control, term: &str) -> Result<Response> {
     Ok(empty(StatusCode::OK))
 }
 
-fn registry_auth(call: &Call, old: &ServiceRecord) -> Result<String> {
-    match (call.registry_auth(), call.query.text("registryAuthFrom")) {
-        (Some(given), _) => Ok(given),
-        (None, "" | "spec") => Ok(old.registry_auth.clone()),
-        (None, "previous-spec") if old.previous_spec.is_some() => Ok(old.previous_registry_auth.clone()),
-        (None, "previous-spec") => Err(ApiError::bad_request("service does not have a previous spec")),
-        (None, _) => Err(ApiError::bad_request("unsupported registryAuthFrom value")),
-    }
+/// Returns the credentials to store with `spec`: those of the request, or else stored ones for the same registry.
+fn registry_auth(call: &Call, old: &ServiceRecord, spec: &ServiceSpec) -> Result<String> {
+    let stored = match (call.registry_auth(), call.query.text("registryAuthFrom")) {
+        (Some(given), _) => return Ok(given),
+        (None, "" | "spec") => Stored::current(old),
+        (None, "previous-spec") => Stored::previous(old)
+            .ok_or_else(|| ApiError::bad_request("service does not have a previous spec"))?,
+        (None, _) => return Err(ApiError::bad_request("unsupported registryAuthFrom value")),
+    };
+    Ok(stored.for_image_of(&spec.task_template).to_owned())
 }
 
 fn store(service: ServiceRecord) -> Vec<Change> {

@@ -1,8 +1,11 @@
 //! Tests rolling updates and rollbacks.
 
+use std::collections::BTreeSet;
+
 use serde_json::{Value, json};
 use swarm_api::TaskState::Running;
 use swarm_api::{SECOND, UpdateState};
+use swarm_core::ServiceRecord;
 
 use crate::world::{World, image, replicas};
 
@@ -95,4 +98,21 @@ fn a_new_constraint_moves_tasks_one_at_a_time() {
     world.update("web", &[json!({ "TaskTemplate.Placement.Constraints": ["node.hostname != M0"] })]);
     world.run_checking(10, |world| assert!(backends(world) >= 3));
     assert_eq!((world.running("web").matches("m1").count(), world.state.tasks.len()), (4, 6));
+}
+
+#[test]
+fn an_outdated_task_never_gets_the_password_of_the_new_registry() {
+    let mut world = World::new(0);
+    world.create("web", &[replicas(3), image("two.example/app")]);
+    world.store(ServiceRecord { registry_auth: "two".into(), ..world.service("web").clone() });
+    world.run(1);
+    world.update("web", &[image("one.example/app")]);
+    world.store(ServiceRecord { registry_auth: "one".into(), ..world.service("web").clone() });
+    world.connect("m0");
+    let mut pulls = BTreeSet::new();
+    world.run_checking(10, |world| {
+        let with_password = world.assignments.values().filter(|it| !it.registry_auth.is_empty());
+        pulls.extend(with_password.map(|it| format!("{} for {}", it.registry_auth, it.container.image)));
+    });
+    assert_eq!(Vec::from_iter(pulls), ["one for one.example/app", "two for two.example/app"]);
 }
