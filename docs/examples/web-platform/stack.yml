@@ -7,10 +7,8 @@ x-update: &update
 x-health: &health
   interval: 5s
   start_period: 2m
-# A volume stays on its machine, so the service waits for that machine instead of starting empty on another.
+# A volume stays on its machine, and its service waits for that machine.
 x-with-data: &with-data
-  labels:
-    rmachine.volumes: wait
   placement:
     constraints: [node.labels.web-data == true, node.role == manager]
 

@@ -249,8 +249,9 @@ impl Kv {
         }
     }
 
-    /// Returns a message for each swarm replica that has left volume data behind or is waiting for its data. The flag
-    /// beside each message is true if the replica is waiting. Older managers report no messages.
+    /// Returns a message for each swarm replica that has left volume data behind or is waiting for its data, and for
+    /// each service that would leave its data behind. The flag beside each message is true if a replica is waiting.
+    /// Older managers report no messages.
     pub fn volume_notes(&self) -> Result<Vec<(String, bool)>, Failure> {
         let answer = match self.call_fleet(Request::get("/volumes")) {
             Err(RequestError::Unknown { .. }) => Value::Null,

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use swarm_api::{Task, TaskState, Timestamp};
 
 use crate::placement::Constraint;
-use crate::volumes::Policy;
+use crate::volumes::{self, Policy};
 use crate::{State, TaskRecord, assignment, render};
 
 /// The label that reports which data a task's slot has left on other nodes. The API adds it to the task.
@@ -229,6 +229,7 @@ pub fn notes(state: &State, homes: &Homes) -> BTreeMap<String, String> {
 /// What fleet's API says about the data of replicas.
 #[derive(Debug, Serialize)]
 pub struct Report {
+    /// The [`notes`] by slot, and by service name a warning for each service that would leave its data behind.
     notes: BTreeMap<String, String>,
     /// The slots that have data and no node.
     waiting: BTreeSet<String>,
@@ -239,16 +240,15 @@ pub struct Report {
 /// Returns the [`notes`], together with the facts that commands need for their warnings.
 pub fn report(state: &State, homes: &Homes) -> Report {
     let mut report = Report { notes: notes(state, homes), waiting: BTreeSet::new(), drains: BTreeMap::new() };
+    for spec in state.services.values().map(|service| &service.spec) {
+        report.notes.extend(volumes::advice(spec).map(|advice| (spec.name.clone(), advice)));
+    }
     for task in state.tasks.values().filter(|task| task.is_live()) {
         let Some(location) = location(state, homes, task) else { continue };
         if is_waiting(state, homes, task) {
             report.waiting.insert(key(task));
         }
-        let fate = if policy(state, task) == Policy::Wait {
-            "stops until it can return to"
-        } else {
-            "moves without"
-        };
+        let fate = if policy(state, task).waits() { "stops until it can return to" } else { "moves without" };
         let message = format!("{} {fate} its {}", key(task), location.volume_list());
         report.drains.entry(location.machine.clone()).or_default().push(message);
     }

@@ -5,12 +5,12 @@ use std::collections::BTreeMap;
 use swarm_api::mesh::{Frontend, FrontendNetwork, Network};
 use swarm_api::{
     Driver, IpamOptions, JobStatus, Labels, NetworkAttachment, Node, NodeState, NodeStatus, PublishMode,
-    Service, ServiceStatus, Task, TaskNetwork, TaskNetworkSpec, TaskState, Timestamp, UpdateState,
-    UpdateStatus, Version, node_id,
+    Service, ServiceSpec, ServiceStatus, Task, TaskNetwork, TaskNetworkSpec, TaskState, Timestamp,
+    UpdateState, UpdateStatus, Version, node_id,
 };
 
 use crate::addresses::{with_prefix, without_prefix};
-use crate::{Mode, NodeRecord, ServiceRecord, Slot, State, TaskRecord, networks_of};
+use crate::{Mode, NodeRecord, ServiceRecord, Slot, State, TaskRecord, networks_of, volumes};
 
 /// A service without its `ServiceStatus`.
 pub fn service(state: &State, service: &ServiceRecord) -> Service {
@@ -23,13 +23,17 @@ pub fn service(state: &State, service: &ServiceRecord) -> Service {
         version: service.version.clone(),
         created_at: service.created_at,
         updated_at: service.updated_at,
-        spec: service.spec.clone(),
-        previous_spec: service.previous_spec.clone(),
+        spec: user_spec(&service.spec),
+        previous_spec: service.previous_spec.as_ref().map(user_spec),
         endpoint: service.endpoint.clone(),
         update_status: update_status(state, service),
         service_status: None,
         job_status: service.mode().is_job().then_some(job),
     }
+}
+
+fn user_spec(stored: &ServiceSpec) -> ServiceSpec {
+    ServiceSpec { labels: volumes::user_labels(stored), ..stored.clone() }
 }
 
 /// Returns the status of the current update. An earlier update's status is never returned, since a waiting client would

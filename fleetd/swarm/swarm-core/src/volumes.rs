@@ -1,19 +1,29 @@
 //! Decides which mounts tie a service's replicas to their nodes. A label on the service can change this policy.
+//!
+//! A service with a local volume waits for its data by default. Releases up to 0.5.0 let it move, and their services
+//! keep that policy, so the default is recorded in the stored spec: as the label's value `wait`, which a manager of
+//! 0.5.0 obeys too, and a second label that marks it as the default. The API shows neither, because clients expect to
+//! read back the spec that they sent.
 
-use swarm_api::{Mount, MountType, ServiceSpec, TaskSpec, UpdateOrder};
+use swarm_api::{Labels, Mount, MountType, ServiceSpec, TaskSpec, UpdateOrder};
 
 use crate::Mode;
 
 /// The service label that selects the volume [`Policy`].
 pub(crate) const LABEL: &str = "rmachine.volumes";
+/// The stored label that marks the value of [`LABEL`] as the default, rather than the user's choice.
+const DEFAULT_LABEL: &str = "rmachine.volumes.is-default";
 /// The values of the volume option `type` that store no data on the node.
 const NOT_LOCAL: [&str; 9] = ["9p", "ceph", "cifs", "glusterfs", "nfs", "nfs4", "smb3", "tmpfs", "virtiofs"];
 
 /// How closely replicas follow their data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Policy {
-    /// A replica returns to its node, unless the node is lost, drained by an operator, or ruled out by the spec.
+    /// A replica returns to its node, unless the node is lost, drained by an operator, or ruled out by the spec. This
+    /// is the policy of services that an earlier release created without the label.
     Return,
+    /// A replica runs only on the node that has its local volumes. This is the default.
+    WaitForVolumes,
     /// A replica runs only on the node that has its data. Bind mounts count as data too.
     Wait,
     /// Volumes have no influence on placement.
@@ -26,10 +36,16 @@ impl Policy {
     pub(crate) fn of(spec: &ServiceSpec) -> Self {
         match spec.labels.get(LABEL).map(String::as_str) {
             _ if !matches!(Mode::of(spec), Mode::Replicated(_)) => Self::Ignore,
+            Some("wait") if spec.labels.contains_key(DEFAULT_LABEL) => Self::WaitForVolumes,
             Some("wait") => Self::Wait,
             Some("ignore") => Self::Ignore,
             _ => Self::Return,
         }
+    }
+
+    /// Whether a replica never starts on another node than the one with its data.
+    pub(crate) fn waits(self) -> bool {
+        matches!(self, Self::WaitForVolumes | Self::Wait)
     }
 
     /// The sources of the mounts whose data is on the task's node. Their templates are not expanded.
@@ -40,11 +56,52 @@ impl Policy {
 
     pub(crate) fn counts(self, mount: &Mount) -> bool {
         match self {
-            Self::Return => is_local_volume(mount),
+            Self::Return | Self::WaitForVolumes => is_local_volume(mount),
             Self::Wait => is_local_volume(mount) || mount.kind == MountType::Bind,
             Self::Ignore => false,
         }
     }
+}
+
+/// Whether a spec has local volumes that its replicas leave behind when their node is lost or drained, although the
+/// user has not chosen that.
+pub(crate) fn may_leave_data(spec: &ServiceSpec) -> bool {
+    Policy::of(spec) == Policy::Return && Policy::Return.sources(&spec.task_template).next().is_some()
+}
+
+/// Records the default policy in a spec that has local volumes and no label.
+pub(crate) fn record_default(spec: &mut ServiceSpec) {
+    if may_leave_data(spec) {
+        spec.labels.insert(LABEL.to_owned(), "wait".to_owned());
+        spec.labels.insert(DEFAULT_LABEL.to_owned(), "true".to_owned());
+    }
+}
+
+/// Returns a spec's labels without those that [`record_default`] adds.
+pub(crate) fn user_labels(spec: &ServiceSpec) -> Labels {
+    let mut labels = spec.labels.clone();
+    labels.remove(DEFAULT_LABEL);
+    if Policy::of(spec) == Policy::WaitForVolumes {
+        labels.remove(LABEL);
+    }
+    labels
+}
+
+/// Returns a warning for a service that [`may_leave_data`], with the command that makes it wait.
+pub(crate) fn advice(spec: &ServiceSpec) -> Option<String> {
+    let order = if has_overlap(spec) { " --update-order stop-first --rollback-order stop-first" } else { "" };
+    may_leave_data(spec).then(|| {
+        format!(
+            "starts without its data if its machine is lost or drained; to make it wait, run \
+             `docker service update --label-add {LABEL}=wait{order} {}`",
+            spec.name
+        )
+    })
+}
+
+/// Whether an update or a rollback runs the old and the new task at the same time.
+fn has_overlap(spec: &ServiceSpec) -> bool {
+    spec.update_config.iter().chain(&spec.rollback_config).any(|it| it.order == UpdateOrder::StartFirst)
 }
 
 fn is_local_volume(mount: &Mount) -> bool {
@@ -67,11 +124,9 @@ pub(crate) fn objection_to_label(spec: &ServiceSpec) -> Option<String> {
             "{LABEL} is a label of the service, not of its containers: use --label, or deploy.labels in a stack file"
         ));
     }
-    let overlaps =
-        spec.update_config.iter().chain(&spec.rollback_config).any(|it| it.order == UpdateOrder::StartFirst);
     match spec.labels.get(LABEL)?.as_str() {
         "ignore" => None,
-        "wait" if overlaps => Some(format!(
+        "wait" if has_overlap(spec) => Some(format!(
             "the label {LABEL}=wait needs the order stop-first: with start-first, two tasks would write to the same data"
         )),
         "wait" if Policy::of(spec).sources(template).next().is_some() => None,

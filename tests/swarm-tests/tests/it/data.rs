@@ -93,8 +93,9 @@ fn postgresql_keeps_every_row_and_a_web_service_every_request() {
     home.client.must(&format!("{CURL} -X PUT https://{}:49153/fleet/v1/drain/{id}", first.address));
     home.client.wait_for(&tasks, "[]");
     assert_eq!(second.must("docker ps -q"), "");
-    let status = "rmachine status --cluster home | grep ^volume:";
-    home.client.wait_for(status, "volume: db.1: data stayed on node2 (volume data)");
+    let status = "rmachine status --cluster home | grep -o 'problem: db.1: .*'";
+    let problem = "problem: db.1: waits for node2, which has its volume data and has availability drain";
+    home.client.wait_for(status, problem);
 }
 
 /// Restarts a node as a host's updater would, and keeps the node off until the swarm has marked it as down.
@@ -147,7 +148,7 @@ fn get(address: Ipv4Addr) -> std::io::Result<String> {
 }
 
 #[test]
-fn a_replica_waits_for_its_node_and_reports_a_move() {
+fn a_replica_waits_for_its_node_until_it_may_move() {
     let Some(lab) = Lab::new() else { return };
     let [manager, worker] = lab.swarm();
     manager.must(TAG);
@@ -171,17 +172,15 @@ fn a_replica_waits_for_its_node_and_reports_a_move() {
     worker.wait_for(starts, "3");
 
     manager.refuses(&format!("{UPDATE} --label-add rmachine.volumes=stay db"), "use wait or ignore");
-    manager.must(&format!("{UPDATE} --label-add rmachine.volumes=wait db"));
+    assert_eq!(manager.must("docker service inspect -f '{{json .Spec.Labels}}' db"), "{}");
+    assert_eq!(manager.must("docker service ls -q -f label=rmachine.volumes"), "");
     manager.must("docker node update --availability drain node2");
     waits("has availability drain");
-    // The client waits for the service, and must not mistake the note about the volume for a failure.
-    manager.must("docker service update --no-resolve-image --label-rm rmachine.volumes db");
-    assert_eq!(manager.must(ERROR), "\"data stayed on node2 (volume data-1)\"");
-    assert_eq!(manager.must(starts), "1");
+    manager.must(&format!("{UPDATE} --label-add rmachine.volumes=ignore db"));
+    manager.wait_for(starts, "1");
+    manager.wait_for(ERROR, "");
 
     manager.must("docker node update --availability active node2");
     manager.must(&format!("{UPDATE} --constraint-add node.hostname==node2 db"));
     worker.wait_for(starts, "4");
-    manager.must(&format!("{UPDATE} --label-add rmachine.volumes=ignore db"));
-    manager.wait_for(ERROR, "");
 }

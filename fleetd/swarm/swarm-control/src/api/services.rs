@@ -15,19 +15,19 @@ const CREDENTIALS_DROPPED: &str = "the service's stored credentials are for anot
 pub(super) async fn list(control: &Control, call: &Call) -> Result<Response> {
     let filters = call.filters(&["id", "name", "label", "mode", "runtime"])?;
     let with_status = call.api_minor >= 41 && call.strict_flag("status")?;
-    let matches = |service: &ServiceRecord| {
+    let matches = |service: &Service| {
         filters.identity(&service.id, &service.spec.name, &service.spec.labels)
-            && filters.exact("mode", service.mode().name())
             && filters.exact("runtime", "container")
     };
     let services = control.read(|state| {
         let mut statuses = if with_status { render::service_statuses(state) } else { Default::default() };
-        let services = state.services.values().filter(|service| matches(service));
+        let services = state.services.values().filter(|service| filters.exact("mode", service.mode().name()));
         Ok(services
             .map(|service| Service {
                 service_status: statuses.remove(service.id.as_str()),
                 ..render::service(state, service)
             })
+            .filter(matches)
             .collect::<Vec<_>>())
     });
     ok(&services.await?)

@@ -6,7 +6,7 @@ use swarm_api::{ApiError, NetworkAttachmentConfig, Plugin, ServiceSpec, Timestam
 
 use super::{Result, endpoint, files, find, require, spec};
 use crate::placement::drivers;
-use crate::{Mode, ServiceRecord, State, defaults};
+use crate::{Mode, ServiceRecord, State, defaults, volumes};
 
 /// Creates a service. A service without a name is named after its id.
 pub fn create(
@@ -20,10 +20,11 @@ pub fn create(
         spec.name = format!("service_{id:.8}");
     }
     check_drivers(state, &spec, &[])?;
-    let service = complete(
+    let mut service = complete(
         state,
         ServiceRecord { id, spec, registry_auth, created_at: now, updated_at: now, ..Default::default() },
     )?;
+    volumes::record_default(&mut service.spec);
     let name = &service.spec.name;
     if state.services.values().any(|other| other.spec.name.eq_ignore_ascii_case(name)) {
         return Err(ApiError::exists(format!(
@@ -33,8 +34,23 @@ pub fn create(
     Ok(service)
 }
 
-/// Applies an update, which creates the next generation of a service.
+/// Applies an update, which creates the next generation of a service. A service that an earlier release created with
+/// volumes keeps its volume policy until it gets a label.
 pub fn update(
+    state: &State,
+    old: &ServiceRecord,
+    spec: ServiceSpec,
+    registry_auth: String,
+    now: Timestamp,
+) -> Result<ServiceRecord> {
+    let mut service = next_generation(state, old, spec, registry_auth, now)?;
+    if !volumes::may_leave_data(&old.spec) {
+        volumes::record_default(&mut service.spec);
+    }
+    Ok(service)
+}
+
+fn next_generation(
     state: &State,
     old: &ServiceRecord,
     spec: ServiceSpec,
@@ -71,12 +87,16 @@ pub fn roll_back(
 ) -> Result<ServiceRecord> {
     let missing = || ApiError::precondition(format!("service {} does not have a previous spec", old.id));
     let spec = old.previous_spec.clone().ok_or_else(missing)?;
-    let service = update(state, old, spec, old.previous_registry_auth.clone(), now)?;
+    let labels = spec.labels.clone();
+    let mut service = next_generation(state, old, spec, old.previous_registry_auth.clone(), now)?;
+    // The stored labels hold the volume policy that the previous spec had.
+    service.spec.labels = labels;
     Ok(ServiceRecord { rollback: (!old.mode().is_job()).then_some(reason), ..service })
 }
 
 fn complete(state: &State, mut service: ServiceRecord) -> Result<ServiceRecord> {
     let spec = &mut service.spec;
+    spec.labels = volumes::user_labels(spec);
     resolve_networks(
         state,
         if spec.task_template.networks.is_empty() {

@@ -1,7 +1,7 @@
 //! Decides whether a replica must stay on the node that has its data, or may start on another node with empty volumes.
 //!
-//! A restarting node looks lost until it is back, so replicas with data wait much longer for their node than other
-//! tasks do.
+//! Most replicas with data wait for their node without a limit. The grace periods apply to the others. A restarting
+//! node looks lost until it is back, so these too wait much longer for their node than tasks without data do.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,7 +10,6 @@ use swarm_api::{Availability, Nanos, SECOND, Timestamp};
 use super::Pass;
 use crate::homes::{self, Location};
 use crate::placement::Constraint;
-use crate::volumes::Policy;
 use crate::{TaskRecord, platforms};
 
 /// The grace period for a node that stopped responding without notice.
@@ -74,5 +73,5 @@ pub(super) fn required_location<'a>(pass: &Pass<'a>, task: &TaskRecord) -> Optio
     let can_return = !pass.given_up.contains(machine)
         && state.satisfies(machine, &Constraint::all_of(&task.spec))
         && platforms::allows(state, &task.spec, machine);
-    (can_return || homes::policy(state, task) == Policy::Wait).then_some(location)
+    (can_return || homes::policy(state, task).waits()).then_some(location)
 }

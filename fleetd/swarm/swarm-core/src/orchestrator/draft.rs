@@ -108,7 +108,7 @@ pub(super) fn create<'t>(
         created_at: tasks.last().map_or(pass.date, |last| pass.date.max(last.created_at + 1)),
         service_id: service.id.clone(),
         service_name: service.spec.name.clone(),
-        service_labels: service.spec.labels.clone(),
+        service_labels: crate::volumes::user_labels(&service.spec),
         slot,
         generation: service.generation,
         fingerprint: service.fingerprint.clone(),

@@ -8,7 +8,6 @@ use super::draft::{Draft, Slots, Task, desire, status};
 use super::mesh::Mesh;
 use super::{Pass, affinity};
 use crate::placement::{Candidates, Obstacle, Placed, Request, Reservations, Search, candidates, summary};
-use crate::volumes::Policy;
 use crate::{TaskRecord, assignment, homes};
 
 /// The number of recent task failures after which a machine is ranked last. Failures are counted separately for each
@@ -103,7 +102,7 @@ fn return_to_data(
         if previous.is_live() && fits_instead(pass, units, &request, previous) {
             desire(previous, TaskState::Shutdown);
         }
-    } else if homes::policy(state, task) != Policy::Wait {
+    } else if !homes::policy(state, task).waits() {
         let is_ruled_out_by_spec = match obstacle {
             Obstacle::MaxReplicas(_) | Obstacle::HostPort(..) => candidate.copies(&task.service_id) > 0,
             Obstacle::Platform(_) => true,

@@ -4,7 +4,7 @@ use rand::prelude::*;
 use serde_json::{Value, json};
 use swarm_api::{Swarm, TaskState};
 use swarm_core::admit::{nodes, services};
-use swarm_core::{Change, homes};
+use swarm_core::{Change, homes, render};
 
 use crate::checker::check_converged;
 use crate::world::{GIB, World, image, patched, replicas, seeds, volume};
@@ -23,6 +23,40 @@ fn database(more: Value) -> World {
     world.connect("m1");
     world.run(1);
     world
+}
+
+fn older_database() -> World {
+    let mut world = database(json!({}));
+    forget_default(&mut world);
+    world
+}
+
+/// Stores `db` as release 0.5.0 stored a service without a label.
+fn forget_default(world: &mut World) {
+    let mut service = world.service("db").clone();
+    service.spec.labels.clear();
+    world.store(service);
+}
+
+/// Updates `db` as `docker service update` does, starting from the spec that the API shows.
+fn update_shown(world: &mut World, patches: &[Value]) {
+    let old = world.service("db");
+    let spec = patched(json!(render::service(&world.state, old).spec), patches);
+    world.store(services::update(&world.state, old, spec, String::new(), world.now).unwrap());
+    world.run(10);
+}
+
+fn roll_back(world: &mut World) {
+    world.store(services::roll_back(&world.state, world.service("db"), String::new(), world.now).unwrap());
+    world.run(10);
+}
+
+/// Whether `db` would wait at a drain. The report must warn of it exactly if it would not.
+fn waits(world: &World) -> bool {
+    let report = report(world);
+    let waits = report["drains"].to_string().contains("db.1 stops until");
+    assert_eq!(report["notes"]["db"].is_null(), waits, "{report}");
+    waits
 }
 
 fn on(machine: &str) -> Value {
@@ -58,6 +92,9 @@ fn no_ordinary_day_separates_a_replica_from_its_data() {
             "TaskTemplate.Resources.Reservations.MemoryBytes": random.random_range(0..4) * GIB,
             "TaskTemplate.Placement.MaxReplicas": random.random_range(0..2),
         }));
+        if seed % 2 == 0 {
+            forget_default(&mut world);
+        }
         for _ in 0..30 {
             world.leader_dies_after = random.random_bool(0.3).then(|| random.random_range(0..6));
             ordinary_event(&mut world, &mut random);
@@ -75,7 +112,13 @@ fn ordinary_event(world: &mut World, random: &mut StdRng) {
         0..3 => world.update("db", &[image(["v1", "v2", "v3", "crash", "missing"].choose(random).unwrap())]),
         3 => world.end_containers(TaskState::Failed),
         4 => world.update("db", &[replicas(random.random_range(0..2))]),
-        5 => world.create_again("db"),
+        5 => {
+            let is_older = world.service("db").spec.labels.is_empty();
+            world.create_again("db");
+            if is_older {
+                forget_default(world);
+            }
+        }
         6 => {
             world.disconnect("m0");
             run_at_home(world, random.random_range(0..55));
@@ -97,7 +140,7 @@ fn ordinary_event(world: &mut World, random: &mut StdRng) {
 }
 
 #[test]
-fn a_replica_leaves_a_lost_or_drained_node_and_says_so_unless_it_is_to_wait() {
+fn a_replica_waits_for_a_lost_or_drained_node_unless_its_service_is_older() {
     let causes: [fn(&mut World); 6] = [
         |world| {
             world.run(30);
@@ -116,22 +159,85 @@ fn a_replica_leaves_a_lost_or_drained_node_and_says_so_unless_it_is_to_wait() {
         |world| world.update("db", &[on("m1")]),
     ];
     for cause in causes {
-        let mut world = database(json!({}));
+        let mut world = older_database();
         assert_eq!(report(&world)["drains"], json!({ "m0": ["db.1 moves without its volume data"] }));
         cause(&mut world);
         world.run(62);
         assert!(world.running("db").ends_with("v1@m1"));
         assert_eq!(notes(&world), STAYED);
 
-        let mut world = database(label("wait"));
-        cause(&mut world);
-        run_at_home(&mut world, 1000);
-        assert!(notes(&world).starts_with("db.1: waits for m0, which has its volume data and "));
-        assert_eq!(report(&world)["waiting"], json!(["db.1"]));
-        world.update("db", &[json!({ "Labels": {} })]);
-        world.run(2);
-        assert_eq!(notes(&world), STAYED);
+        for labels in [json!({}), label("wait")] {
+            let mut world = database(labels);
+            cause(&mut world);
+            run_at_home(&mut world, 1000);
+            assert!(notes(&world).starts_with("db.1: waits for m0, which has its volume data and "));
+            assert_eq!(report(&world)["waiting"], json!(["db.1"]));
+            world.update("db", &[label("ignore")]);
+            world.run(2);
+            assert!(world.running("db").ends_with("v1@m1"));
+        }
     }
+}
+
+#[test]
+fn the_default_is_stored_for_older_managers_but_not_shown() {
+    let mut world = database(json!({ "UpdateConfig.Order": "start-first" }));
+    update_shown(&mut world, &[image("v2")]);
+    assert!(waits(&world));
+    assert_eq!(world.service("db").spec.labels["rmachine.volumes"], "wait");
+    let shown = render::service(&world.state, world.service("db"));
+    assert!(shown.spec.labels.is_empty() && shown.previous_spec.unwrap().labels.is_empty());
+    assert!(world.state.tasks.values().all(|task| task.service_labels.is_empty()));
+
+    // A client may send back the stored labels, which an older manager shows.
+    world.update("db", &[volume("")]);
+    assert!(world.service("db").spec.labels.is_empty());
+    roll_back(&mut world);
+    assert!(waits(&world));
+}
+
+#[test]
+fn an_older_service_keeps_its_policy_until_it_gets_a_label() {
+    let mut world = older_database();
+    update_shown(&mut world, &[image("v2"), json!({ "RollbackConfig.Order": "start-first" })]);
+    assert!(!waits(&world));
+    let command = "`docker service update --label-add rmachine.volumes=wait --update-order stop-first \
+                   --rollback-order stop-first db`";
+    assert!(report(&world)["notes"]["db"].as_str().unwrap().ends_with(command));
+    assert_eq!(report(&world)["waiting"], json!([]));
+
+    let advised = [label("wait"), json!({ "RollbackConfig.Order": "stop-first" })];
+    update_shown(&mut world, &advised);
+    assert!(waits(&world));
+    roll_back(&mut world);
+    assert!(!waits(&world));
+
+    // The next `stack deploy` removes the label again.
+    update_shown(&mut world, &advised);
+    update_shown(&mut world, &[json!({ "Labels": {} })]);
+    assert!(waits(&world));
+}
+
+#[test]
+fn a_service_waits_for_its_first_volume() {
+    let mut world = database(volume(""));
+    update_shown(&mut world, &[volume("data")]);
+    assert!(waits(&world));
+}
+
+#[test]
+fn only_the_replica_of_a_lost_node_waits() {
+    let mut world = World::new(3);
+    let bind = json!({ "Type": "bind", "Source": "/etc/localtime", "Target": "/etc/localtime" });
+    let mounts = json!([bind, { "Type": "volume", "Source": "data", "Target": "/d" }]);
+    world.create("db", &[replicas(3), json!({ "TaskTemplate.ContainerSpec.Mounts": mounts })]);
+    world.create("agent", &[volume("state"), json!({ "Mode.Global": {} })]);
+    world.run(40);
+    world.disconnect("m0");
+    world.run(100);
+    assert_eq!(world.running("db").replace("v1@m0 ", ""), "v1@m1 v1@m2");
+    let notes = report(&world)["notes"].take();
+    assert_eq!(notes, json!({ "db.1": "waits for m0, which has its volume data and is down" }));
 }
 
 #[test]
@@ -150,7 +256,7 @@ fn a_node_that_was_cut_off_stops_the_old_task_before_it_gets_the_new_one() {
 
 #[test]
 fn a_move_under_an_older_leader_is_reported_until_it_is_accepted() {
-    let mut world = database(json!({}));
+    let mut world = older_database();
     for (is_older, version) in [(true, "v2"), (false, "v3")] {
         world.leader_is_older = is_older;
         world.update("db", &[image(version)]);
@@ -236,7 +342,7 @@ fn a_replica_returns_to_its_data_after_a_version_with_another_volume() {
 
 #[test]
 fn a_replica_outwaits_a_restart_of_the_cluster_and_a_second_replica() {
-    let mut world = database(json!({}));
+    let mut world = older_database();
     world.run(60);
     world.disconnect("m0");
     world.elect();

@@ -116,12 +116,16 @@ pub(super) fn observe(run: &Run<'_>) -> Result<Vec<Object>, Failure> {
     Ok(objects)
 }
 
-/// Returns the file's services that have no running task and are pinned to the machine that holds their data.
+/// Returns the file's services that keep their data in volumes, and have no running task.
 pub(super) fn stranded(run: &Run<'_>) -> Result<Vec<String>, Failure> {
     let is_bound = |spec: &Value| {
         let restarts =
             spec["TaskTemplate"]["RestartPolicy"]["Condition"].as_str().is_none_or(|it| it == "any");
-        restarts && spec["Labels"]["rmachine.volumes"] == "wait"
+        let waits = match spec["Labels"]["rmachine.volumes"].as_str() {
+            Some(policy) => policy == "wait",
+            None => spec["Mode"]["Replicated"].is_object() && !volumes_of(spec).is_empty(),
+        };
+        restarts && waits
     };
     if !run.input.stacks.iter().flat_map(|stack| &stack.specs).any(|(_, spec)| is_bound(spec)) {
         return Ok(Vec::new());

@@ -124,8 +124,7 @@ fn stacks_and_units_follow_their_files() {
 }
 
 fn what_does_not_run_is_a_problem(cloud: &Cloud) {
-    let service = "image: box, command: [busybox, sleep, 1h], stop_grace_period: 0s, volumes: [data:/data], \
-                   deploy: { labels: { rmachine.volumes: wait } }";
+    let service = "image: box, command: [busybox, sleep, 1h], stop_grace_period: 0s, volumes: [data:/data]";
     cloud.ok(&format!(
         "echo '{{ volumes: {{ data: {{}} }}, services: {{ db: {{ {service} }}, {WITHOUT_TASKS} }} }}' > git/db.yaml"
     ));
