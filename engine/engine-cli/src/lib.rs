@@ -44,7 +44,7 @@ use clap::{ArgMatches, Command};
 use flags::Options;
 use http::{CliError, Client};
 use subcommands::Subcommand;
-pub use subcommands::stack::stack_specs;
+pub use subcommands::stack::{CheckedStack, check_stack, stack_specs};
 
 /// The command line, for help, man pages and completions.
 pub fn command() -> Command {

@@ -1,5 +1,7 @@
 //! Reads one stack file using the tables in [`super::keys`], and normalises short and long syntax.
 
+use std::net::IpAddr;
+
 use serde_json::{Map, Value, json};
 
 use super::keys::{self, Form, Keys};
@@ -7,6 +9,8 @@ use crate::spec::{self, Scalar, at};
 
 pub(super) struct Reader<'a> {
     pub(super) warnings: &'a mut Vec<String>,
+    /// See [`super::Host::is_strict`].
+    pub(super) is_strict: bool,
 }
 
 impl Reader<'_> {
@@ -86,6 +90,9 @@ impl Reader<'_> {
     /// Expands one list item into its API values.
     fn item(&mut self, form: Form, item: &Value, path: &str) -> Result<Vec<Value>, String> {
         let here = |problem: String| format!("{path}: {problem}");
+        if matches!(form, Form::Port) {
+            self.check_address(host_address(item), path)?;
+        }
         let mut whole = |table: Keys, required: &str, key: &str| {
             let value = self.section(table, item, path)?;
             if value[required].is_null() { Err(here(format!("{key} is required"))) } else { Ok(value) }
@@ -93,7 +100,7 @@ impl Reader<'_> {
         Ok(vec![match (form, item) {
             (Form::Port, Value::String(text)) => {
                 let (ports, address) = spec::ports(text).map_err(here)?;
-                if !address.is_empty() {
+                if !address.is_empty() && !self.is_strict {
                     self.warnings
                         .push(format!("Ignoring {address} in {path}: a service listens on all addresses"));
                 }
@@ -108,6 +115,20 @@ impl Reader<'_> {
             (Form::Hosts, _) => spec::host(string(item, path)?).map_err(here)?,
             _ => string(item, path)?.into(),
         }])
+    }
+
+    /// In strict mode, refuses a host address that limits who can reach a port. A swarm cannot honour it, and would
+    /// publish the port to the network. An empty address sets no limit.
+    pub(super) fn check_address(&self, address: &str, path: &str) -> Result<(), String> {
+        let is_any = address.is_empty() || address.parse().is_ok_and(|it: IpAddr| it.is_unspecified());
+        if is_any || !self.is_strict {
+            return Ok(());
+        }
+        Err(format!(
+            "{path}: a swarm cannot limit a port to {address}, and would publish it on every address of every \
+             machine; remove the port, which the stack's services reach without publishing, or remove the address to \
+             publish it to the network"
+        ))
     }
 
     /// Parses a mount of the form `[SOURCE:]TARGET[:OPTION,…]`.
@@ -133,6 +154,16 @@ impl Reader<'_> {
             }
         }
         Ok(mount)
+    }
+}
+
+/// Returns the host address of a port in the short or the long syntax, or an empty string if it has none. Compose also
+/// accepts an IPv6 address without brackets.
+fn host_address(port: &Value) -> &str {
+    let Some(short) = port.as_str() else { return port["host_ip"].as_str().unwrap_or_default() };
+    match short.strip_prefix('[').and_then(|rest| rest.split_once(']')) {
+        Some((address, _)) => address,
+        None => short.rsplitn(3, ':').nth(2).unwrap_or_default(),
     }
 }
 

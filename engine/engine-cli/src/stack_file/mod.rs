@@ -24,13 +24,16 @@ use crate::spec::{at, items};
 pub(crate) const NAMESPACE_LABEL: &str = "com.docker.stack.namespace";
 /// The label that records the image name as written in the stack file.
 pub(crate) const IMAGE_LABEL: &str = "com.docker.stack.image";
+/// The network option with which Compose files set the host address of all their ports.
+const HOST_BINDING: &str = "com.docker.network.bridge.host_binding_ipv4";
 const SECTIONS: [&str; 6] = ["version", "services", "networks", "volumes", "secrets", "configs"];
 
 /// Provides the variables and files that a stack file may refer to.
 pub(crate) trait Host {
     fn variable(&self, name: &str) -> Option<String>;
-    /// Whether a variable without a default must be set. The stock client treats an unset variable as empty.
-    fn requires_variables(&self) -> bool {
+    /// Whether to refuse two things that the stock client lets pass: an unset variable without a default, which it
+    /// treats as empty, and a port's host address, which it ignores.
+    fn is_strict(&self) -> bool {
         false
     }
     /// The lines of an `env_file` that are not comments.
@@ -81,8 +84,12 @@ impl Stack {
             };
             for (key, value) in forms::entries(content, section)? {
                 let path = format!("{section}.{key}");
-                let mut value =
-                    forms::Reader { warnings: &mut self.warnings }.section(table, value, &path)?;
+                let mut reader = forms::Reader { warnings: &mut self.warnings, is_strict: host.is_strict() };
+                let mut value = reader.section(table, value, &path)?;
+                if section == "networks" {
+                    let address = text(&value["Options"][HOST_BINDING]);
+                    reader.check_address(&address, &format!("{path}.driver_opts"))?;
+                }
                 if section == "services" {
                     self.resolve(&mut value, host).map_err(|problem| format!("{path}: {problem}"))?;
                     merge::merge(
@@ -167,6 +174,16 @@ impl Stack {
             name,
             spec: (!is_external).then_some(spec),
             file: file.as_str().map(|file| self.absolute(file)),
+        })
+    }
+
+    /// Returns a warning for each service whose `restart: "no"` has no effect. The stock client prints none.
+    pub(crate) fn ignored_restarts(&self) -> impl Iterator<Item = String> {
+        let is_ignored = |service: &Value| {
+            service["restart"] == "no" && service["TaskTemplate"]["RestartPolicy"].is_null()
+        };
+        self.services.iter().filter(move |(_, service)| is_ignored(service)).map(|(name, _)| {
+            format!("Ignoring services.{name}.restart: use deploy.restart_policy with condition: none")
         })
     }
 

@@ -2,9 +2,15 @@
 
 use super::*;
 
-struct Fake;
+struct Fake {
+    is_strict: bool,
+}
 
 impl Host for Fake {
+    fn is_strict(&self) -> bool {
+        self.is_strict
+    }
+
     fn variable(&self, name: &str) -> Option<String> {
         [("SET", "x"), ("EMPTY", "")].iter().find(|pair| pair.0 == name).map(|pair| pair.1.to_owned())
     }
@@ -16,7 +22,7 @@ impl Host for Fake {
 
 fn first_service(files: &[&str]) -> Result<Value, String> {
     let mut stack = Stack::new("s", "/srv/app".into());
-    files.iter().try_for_each(|file| stack.add(file, &Fake))?;
+    files.iter().try_for_each(|file| stack.add(file, &Fake { is_strict: false }))?;
     Ok(stack.services(&|_, name| Ok(name.to_owned()))?.remove(0))
 }
 
@@ -52,6 +58,39 @@ fn mistakes_are_named_with_their_place() {
         let error = first_service(&[&format!("services:\n  w: {service}")]).unwrap_err();
         assert!(error.starts_with(expected), "{service}: {error}");
     }
+}
+
+#[test]
+fn a_host_address_is_refused_only_in_strict_mode() {
+    let load = |file: &str, is_strict| {
+        let mut stack = Stack::new("s", "/srv/app".into());
+        stack.add(file, &Fake { is_strict }).map(|()| stack.warnings)
+    };
+    let with_port = |port: &str| format!("services: {{db: {{image: i, ports: [80, {port}]}}}}");
+    for (port, address) in [
+        ("'127.0.0.1:5432:5432'", "127.0.0.1"),
+        ("'127.0.0.1::5432'", "127.0.0.1"),
+        ("'192.0.2.1:5000-5002:6000-6002/udp'", "192.0.2.1"),
+        ("'${BIND:-127.0.0.1}:5432:5432'", "127.0.0.1"),
+        ("'localhost:5432:5432'", "localhost"),
+        ("'[::1]:5432:5432'", "::1"),
+        ("'[::1]:5432'", "::1"),
+        ("'::1:5432:5432'", "::1"),
+        ("{target: 5432, published: 5432, host_ip: 127.0.0.1, mode: host}", "127.0.0.1"),
+    ] {
+        let error = load(&with_port(port), true).unwrap_err();
+        let expected = format!("services.db.ports.1: a swarm cannot limit a port to {address},");
+        assert!(error.starts_with(&expected), "{error}");
+    }
+    for port in ["'5432:5432'", "':5432:5432'", "'0.0.0.0:5432:5432'", "'[::]:5432:5432'", "{target: 5432}"] {
+        assert_eq!(load(&with_port(port), true), Ok(Vec::new()), "{port}");
+    }
+    let warning = "Ignoring 127.0.0.1 in services.db.ports.1: a service listens on all addresses";
+    assert_eq!(load(&with_port("'127.0.0.1:5432:5432'"), false).unwrap(), [warning]);
+
+    let network = format!("networks: {{default: {{driver_opts: {{{HOST_BINDING}: 127.0.0.1}}}}}}");
+    assert!(load(&network, true).unwrap_err().starts_with("networks.default.driver_opts: a swarm cannot"));
+    assert_eq!(load(&network, false), Ok(Vec::new()));
 }
 
 #[test]

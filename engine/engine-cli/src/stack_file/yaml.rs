@@ -171,7 +171,7 @@ fn interpolate(text: &str, host: &dyn Host) -> Result<String, String> {
         }
         let value = host.variable(name).filter(|value| !(value.is_empty() && operation.starts_with(':')));
         out += &match operation.strip_prefix(':').unwrap_or(operation).split_at_checked(1) {
-            None if operation.is_empty() && value.is_none() && host.requires_variables() => {
+            None if operation.is_empty() && value.is_none() && host.is_strict() => {
                 return Err(format!(
                     "the variable {name} is not set; if it may be empty, write ${{{name}:-}}"
                 ));

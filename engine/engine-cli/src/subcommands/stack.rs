@@ -51,7 +51,7 @@ pub(super) fn subcommands() -> Vec<Subcommand> {
 }
 
 struct ThisHost {
-    requires_variables: bool,
+    is_strict: bool,
 }
 
 impl Host for ThisHost {
@@ -59,8 +59,8 @@ impl Host for ThisHost {
         std::env::var(name).ok()
     }
 
-    fn requires_variables(&self) -> bool {
-        self.requires_variables
+    fn is_strict(&self) -> bool {
+        self.is_strict
     }
 
     fn lines(&self, path: &Path) -> Result<Vec<String>, String> {
@@ -83,16 +83,33 @@ fn load(name: &str, files: &[String], host: &ThisHost) -> Result<Stack, CliError
     Ok(stack)
 }
 
-/// Checks a stack's files without an engine, and returns the specs that a deploy would store, each with its kind:
-/// `secret`, `config`, `network` or `service`. The specs contain the secrets' data, and use names in place of IDs. A
-/// variable that is not set and has no default is an error.
-pub fn stack_specs(name: &str, paths: &[String]) -> Result<Vec<(&'static str, Value)>, String> {
-    let stack =
-        load(name, paths, &ThisHost { requires_variables: true }).map_err(|error| error.to_string())?;
+/// What a deploy of a stack's files would do.
+#[non_exhaustive]
+pub struct CheckedStack {
+    /// The specs that a deploy would store, each with its kind: `secret`, `config`, `network` or `service`. The specs
+    /// contain the secrets' data, and use names in place of IDs.
+    pub specs: Vec<(&'static str, Value)>,
+    /// A message for each part of the files that a deploy would ignore.
+    pub warnings: Vec<String>,
+}
+
+/// Checks a stack's files without an engine. Unlike in a deploy, it is an error if a variable is not set and has no
+/// default, or if a port is limited to a host address.
+pub fn check_stack(name: &str, paths: &[String]) -> Result<CheckedStack, String> {
+    let stack = load(name, paths, &ThisHost { is_strict: true }).map_err(|error| error.to_string())?;
     let mut specs = files(&stack).map_err(|error| error.to_string())?;
     specs.extend(stack.networks()?.into_iter().filter_map(|network| Some(("network", network.spec?))));
     specs.extend(stack.services(&|_, name| Ok(name.to_owned()))?.into_iter().map(|spec| ("service", spec)));
-    Ok(specs)
+    let mut warnings: Vec<_> = stack.warnings.iter().cloned().chain(stack.ignored_restarts()).collect();
+    if paths.first().is_some_and(|first| Path::new(first).with_file_name(".env").is_file()) {
+        warnings.push("Ignoring .env: export the variables that the Compose files use".to_owned());
+    }
+    Ok(CheckedStack { specs, warnings })
+}
+
+/// Returns the specs of [`check_stack`].
+pub fn stack_specs(name: &str, paths: &[String]) -> Result<Vec<(&'static str, Value)>, String> {
+    check_stack(name, paths).map(|stack| stack.specs)
 }
 
 fn label(stack: &str) -> Result<(&'static str, String), CliError> {
@@ -117,7 +134,7 @@ fn deploy(client: &Client, options: &Options<'_>) -> Result<u8, CliError> {
         return Err(options.wrong("resolve-image", &resolve, "use always, changed or never"));
     }
     // Find all errors in the Compose files before changing anything.
-    let stack = load(&name, &options.many("compose-file"), &ThisHost { requires_variables: false })?;
+    let stack = load(&name, &options.many("compose-file"), &ThisHost { is_strict: false })?;
     stack.warnings.iter().for_each(|warning| eprintln!("{warning}"));
     let files = files(&stack)?;
     let networks = stack.networks().map_err(CliError::Usage)?;

@@ -155,6 +155,7 @@ fn print(run: &Run<'_>, plan: &Plan, is_new: bool) {
     for loss in plan.steps.iter().filter_map(|step| losses::of(run.context, step)) {
         say!("warning: {loss}");
     }
+    stacks::warnings(run, plan).iter().for_each(|warning| say!("warning: {warning}"));
     if plan.is_partial {
         say!("The rest can be planned only after that.");
     }

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeSet;
 
-use apply_core::{Kind, Object, file};
+use apply_core::{Kind, Object, Plan, Step, file};
 use machine_cluster::applied::{Applied, STACKS};
 use machine_cluster::kv::eventually;
 use machine_control::failure::Failure;
@@ -29,6 +29,8 @@ pub(super) struct Stack {
     /// The `--resolve-image` and `--with-registry-auth` flags for `stack deploy`.
     flags: [String; 2],
     specs: Vec<(&'static str, Value)>,
+    /// A message for each part of the files that a deploy ignores.
+    ignored: Vec<String>,
 }
 
 impl Stack {
@@ -36,6 +38,7 @@ impl Stack {
         if let Some(path) = entry.files.iter().find(|path| path.contains(',')) {
             return Err(format!("`docker stack deploy` cannot read {path}, whose path has a comma"));
         }
+        let checked = engine_cli::check_stack(&entry.name, &entry.files)?;
         Ok(Self {
             name: entry.name.clone(),
             files: entry.files.clone(),
@@ -43,7 +46,8 @@ impl Stack {
                 format!("--resolve-image={}", entry.resolve_image),
                 format!("--with-registry-auth={}", entry.with_registry_auth),
             ],
-            specs: engine_cli::stack_specs(&entry.name, &entry.files)?,
+            specs: checked.specs,
+            ignored: checked.warnings,
         })
     }
 
@@ -89,6 +93,20 @@ pub(super) fn read(input: &Input) -> Result<Vec<Stack>, Failure> {
     entries
         .map(|entry| Stack::read(entry).map_err(|problem| input.at(&entry.at, Failure::new(problem))))
         .collect()
+}
+
+/// Returns a warning for everything that is ignored in the files of the stacks that `plan` deploys. A partial plan may
+/// lead to the deployment of any stack.
+pub(super) fn warnings(run: &Run<'_>, plan: &Plan) -> Vec<String> {
+    let may_deploy_any = plan.is_partial && !run.args.machines_only;
+    let mut warnings = Vec::new();
+    for Stack { name, ignored, .. } in &run.input.stacks {
+        let steps = [Step::Add(Kind::Stack, name.clone()), Step::Update(Kind::Stack, name.clone())];
+        if may_deploy_any || steps.iter().any(|step| plan.steps.contains(step)) {
+            warnings.extend(ignored.iter().map(|warning| format!("stack {name}: {warning}")));
+        }
+    }
+    warnings
 }
 
 /// Returns all of the cluster's stacks. For each stack in the cluster file, also returns the deployed services that the
