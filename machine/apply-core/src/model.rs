@@ -128,6 +128,9 @@ pub enum Change {
     Never,
     /// Only the workstation that created the machine can change it.
     Elsewhere,
+    /// The option says which computer the machine is. A machine that is down is replaced by the computer that the file
+    /// names. A running machine stays, because its disk may have been moved into that computer.
+    Computer,
 }
 
 /// The kinds of cluster objects other than machines, in the order in which they are stored.

@@ -126,7 +126,7 @@ impl<'a> Planner<'a> {
 
     /// Returns two lists: the running machines to keep, and the machines to erase. Each machine in the second list
     /// comes with the step that erases it. The remaining machines are recorded as missing or get a note in the plan.
-    /// For a departed machine that must be replaced, this method may also plan the removal.
+    /// For a departed or dead machine that must be replaced, this method may also plan the removal.
     fn classify(&mut self) -> (Vec<Pair<'a>>, Vec<(Pair<'a>, Step)>) {
         let mut kept = Vec::with_capacity(self.pairs.len());
         let mut renewed = Vec::new();
@@ -139,8 +139,11 @@ impl<'a> Planner<'a> {
                     }
                 }
                 (_, State::Unknown) => self.plan.notes.push(Note::Unknown(found.name.clone())),
-                // A machine that is down is not replaced. Its work could not be moved away, and the machines that are
-                // down may hold all copies of some data.
+                (_, State::Down) if differing(wanted, found, Change::Computer).is_some() => {
+                    self.replace_computer((wanted, found));
+                }
+                // Otherwise, a machine that is down is not replaced. Its work could not be moved away, and the machines
+                // that are down may hold all copies of some data.
                 (_, State::Down) => self.plan.notes.push(Note::Down(found.name.clone())),
                 (Some(step), _) if self.prune => renewed.push(((wanted, found), step)),
                 (step, _) => {
@@ -150,6 +153,17 @@ impl<'a> Planner<'a> {
             }
         }
         (kept, renewed)
+    }
+
+    /// Plans to replace a machine that is down with the computer that its entry now names.
+    fn replace_computer(&mut self, (wanted, found): Pair<'a>) {
+        let keys = differing(wanted, found, Change::Computer).unwrap_or_default();
+        let step = Step::Remove { name: found.name.clone(), keys };
+        if !self.prune {
+            self.plan.notes.extend([Note::Down(found.name.clone()), Note::NeedsPrune(step)]);
+        } else if self.depart(found, step) {
+            self.missing.push(wanted);
+        }
     }
 
     fn grow(&mut self, kept: &[Pair<'_>]) {
@@ -215,7 +229,8 @@ impl<'a> Planner<'a> {
         for (wanted, found) in ordered {
             let name = || found.name.clone();
             let differing = |change| differing(wanted, found, change);
-            self.plan.notes.extend(differing(Change::Never).map(|keys| Note::Keeps { name: name(), keys }));
+            let unchanged = [Change::Never, Change::Computer].into_iter().filter_map(differing);
+            self.plan.notes.extend(unchanged.map(|keys| Note::Keeps { name: name(), keys }));
             self.plan
                 .notes
                 .extend(differing(Change::Elsewhere).map(|keys| Note::Elsewhere { name: name(), keys }));

@@ -92,6 +92,22 @@ fn machines_are_replaced_one_at_a_time_and_only_with_prune() {
 }
 
 #[test]
+fn only_a_machine_that_is_down_is_replaced_by_another_computer() {
+    let moved = |words, prune| {
+        let mut observed = cluster(words);
+        let mut desired = file(words, |_| ());
+        observed.machines[2].options.insert("mac".into(), ("old".into(), Change::Computer));
+        desired.machines[2].options.insert("mac".into(), "new".into());
+        shown(&desired, &observed, prune).replace(" to change its mac", "")
+    };
+    assert_eq!(moved("A B C!", true), "remove machine c; create manager c");
+    assert_eq!(moved("A B C!", false), "c is down; `--prune` would remove machine c");
+    assert_eq!(moved("A B C", true), "c keeps its mac");
+    assert_eq!(moved("A B C?", true), "c is left alone");
+    assert_eq!(moved("A B! C!", true), "the cluster has no quorum");
+}
+
+#[test]
 fn only_kinds_that_the_file_lists_are_pruned() {
     let mut observed = cluster("A");
     observed.objects = vec![Object::new(Kind::Stack, "old", ""), Object::new(Kind::Unit, "u", "")];

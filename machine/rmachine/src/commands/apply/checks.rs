@@ -80,11 +80,14 @@ fn creation(
     for name in names {
         let name = if !has_record(run.context, name)? {
             name.clone()
-        } else if run.context.store.load(name)?.is_complete() {
+        } else if !run.context.store.load(name)?.is_complete() {
+            continue;
+        } else if kind.bare_metal().is_some() {
+            // The name selects the machine's computer among those of its entry.
+            name.clone()
+        } else {
             // Check under a temporary name, because the machine to be replaced still has the real name at the provider.
             format!("new-{:.8}", Uuid::new_v4().to_string()).parse().expect("it is a valid name")
-        } else {
-            continue;
         };
         let is_on_switch = from_file::check(run.context, &create, &name)?;
         let expected = *are_on_switch.get_or_insert(is_on_switch);

@@ -26,8 +26,10 @@ use crate::commands::create::from_file::OPTIONS_FILE;
 
 /// Flags of `set` whose values are not in the record.
 const SETTABLE: [&str; 4] = ["emulate", "sleep-after", "ssh-agent", "workstation-settings"];
+/// The flag that says which computer a machine is.
+const COMPUTER: &str = "metal-mac";
 /// Flags that may have a separate value for each machine of an entry.
-const FOR_EACH: [&str; 4] = ["metal-mac", "metal-controller", "metal-controller-fingerprint", "metal-disk"];
+const FOR_EACH: [&str; 4] = [COMPUTER, "metal-controller", "metal-controller-fingerprint", "metal-disk"];
 
 /// The digests of options, by key.
 type Digests = BTreeMap<String, String>;
@@ -46,16 +48,26 @@ struct Published {
 
 /// Returns the option digests of a machine that the file lists.
 pub(super) fn desired(run: &Run<'_>, name: &MachineName) -> Digests {
-    let mut digests = Digests::new();
+    desired_values(run, name).into_iter().map(|(key, value)| (key.to_owned(), digest(value))).collect()
+}
+
+fn desired_values<'a>(run: &Run<'a>, name: &MachineName) -> BTreeMap<&'a str, &'a str> {
+    let mut values = BTreeMap::new();
     for (group, options) in run.input.file.groups.iter().zip(&run.input.options) {
         let Some(index) = group.names.iter().position(|it| it == name) else { continue };
         for (key, value) in options {
             let items: Vec<&str> = value.split(['\n', ',']).collect();
             let is_split = FOR_EACH.contains(&key.as_str()) && items.len() == group.names.len();
-            digests.insert(key.clone(), digest(if is_split { items[index] } else { value }));
+            values.insert(key.as_str(), if is_split { items[index] } else { value });
         }
     }
-    digests
+    values
+}
+
+/// Returns whether a machine's entry names the computer that the machine was installed on. Returns `None` if the entry
+/// or the machine's record names no computer.
+pub(super) fn is_same_computer(run: &Run<'_>, machine: &Machine) -> Option<bool> {
+    options::has_card(&machine.record.driver, desired_values(run, &machine.record.name).get(COMPUTER)?)
 }
 
 /// Returns the digests of a machine's current options. `published` holds the values stored below [`MACHINES`].
@@ -78,7 +90,11 @@ pub(super) fn observed(
                 stored.iter().any(|(flag, values)| flags::key(flag) == key && *values == setting.values);
             is_stored || is_credential(setting) && (member.is_some() || !found.contains_key(&key))
         });
-        if is_met && found.get(&key).is_none_or(|(_, change)| *change == Change::Never) {
+        if key == COMPUTER
+            && let Some(is_same) = is_same_computer(run, machine)
+        {
+            found.insert(key, (if is_same { wanted } else { String::new() }, Change::Computer));
+        } else if is_met && found.get(&key).is_none_or(|(_, change)| *change == Change::Never) {
             found.insert(key, (wanted, Change::Never));
         } else if is_complete {
             // The machine was created without this option. Record it as `false`, which is right for a switch and makes

@@ -39,6 +39,7 @@ pub(super) fn both_sides(run: &Run<'_>, done: &[Step]) -> Result<(Desired, Obser
         }
     }
     let mut observed = named_members(run)?;
+    give_up_former_computers(run, &mut observed)?;
     let published = if is_serving(&observed) {
         eventually(run.context, ANSWER_TIMEOUT, || Applied::open(run.context, run.cluster)?.list(MACHINES))?
     } else {
@@ -66,6 +67,24 @@ pub(super) fn both_sides(run: &Run<'_>, done: &[Step]) -> Result<(Desired, Obser
         observed.objects = eventually(run.context, ANSWER_TIMEOUT, || objects::observe(run))?;
     }
     Ok((desired, observed))
+}
+
+/// Marks a stopped machine as down if its entry names another computer, so that no plan waits for the former computer
+/// to start.
+fn give_up_former_computers(run: &Run<'_>, observed: &mut Observed) -> Result<(), Failure> {
+    let mut has_changed = false;
+    for found in observed.machines.iter_mut().filter(|found| found.state == State::Stopped) {
+        if digests::is_same_computer(run, &Machine::load(run.context, &found.name)?) == Some(false) {
+            found.state = State::Down;
+            has_changed = true;
+        }
+    }
+    if has_changed && is_serving(observed) {
+        // A computer also seems stopped if only this workstation cannot reach it, so ask the swarm.
+        let record = cluster::load(run.context, run.cluster)?;
+        eventually(run.context, ANSWER_TIMEOUT, || add_nodes(run.context, &record, &mut observed.machines))?;
+    }
+    Ok(())
 }
 
 /// Returns the state, role and labels of each machine of a cluster, and of the additional machines in `also`.

@@ -246,6 +246,49 @@ machines:
 }
 
 #[test]
+#[ignore = "needs root: `cargo xtask test` provides for it"]
+fn a_dead_computer_makes_way_for_the_one_in_the_file() {
+    let Some(cloud) = Cloud::start_with("hetzner.py") else { return };
+    let hosts = [("a", 1), ("v", 2), ("w", 3)];
+    super::moves::start_hosts(&cloud, &hosts);
+    for (name, host) in hosts {
+        cloud.ok(&format!(
+            "rmachine create -d generic --generic-ip-address 10.7.0.{host} --generic-ssh-user core --generic-ssh-key key \
+            --engine-opt cgroup-parent={} --cluster prod {} {name}",
+            cloud.cgroup(),
+            if name == "a" { "" } else { "--managers 0" },
+        ));
+    }
+    // The workers get the records of computers that `create -d metal` has installed.
+    for (name, host) in &hosts[1..] {
+        let path = cloud.path(&format!("home/.rmachine/machines/{name}/config.json"));
+        let mut record: serde_json::Value = serde_json::from_slice(&std::fs::read(&path).unwrap()).unwrap();
+        record["DriverName"] = "metal".into();
+        record["Driver"]["MACAddresses"] = serde_json::json!([format!("52:54:00:00:00:0{host}")]);
+        std::fs::write(path, record.to_string()).unwrap();
+    }
+    let file = "name: prod
+machines:
+  - { names: [a], driver: generic, generic-ip-address: 10.7.0.1 }
+  - { names: [v, w], driver: metal, role: worker, metal-mac: [\"52:54:00:00:00:02\", \"52:54:00:00:00:03\"] }";
+    cloud.ok(&format!("mkdir git; echo '{file}' > git/cluster.yaml"));
+    assert!(!apply(&cloud, "--prune", "").contains("metal-mac"));
+    edit(&cloud, "s/00:03/00:09/");
+    assert!(apply(&cloud, "--prune", "").contains("w keeps its metal-mac"));
+
+    // Only the workstation cannot reach `w`.
+    cloud.configure("ip -n w route add blackhole 10.7.0.254");
+    cloud.prints("! rmachine apply -y --prune git/cluster.yaml", "w is left alone");
+
+    cloud.configure("ip link set port-w down");
+    cloud.eventually("rmachine ssh a docker node ls | grep Down");
+    cloud.prints("! rmachine apply -y git/cluster.yaml", "`--prune` would remove machine w");
+    // No installer answers here, so the run ends while it waits for the new computer.
+    assert!(cloud.interrupt("apply -y --prune git/cluster.yaml", Cut::kill_at("52:54:00:00:00:09")));
+    assert_eq!(cloud.ok("rmachine ssh a docker node ls --format {{.Hostname}} | sort | xargs"), "a v");
+}
+
+#[test]
 #[ignore = "needs root and moto: `cargo xtask test` provides for it"]
 fn kubernetes_follows_the_file() {
     if !["kube-apiserver", "docker-current"].into_iter().all(test_kit::has) {
