@@ -2,8 +2,10 @@
 //!
 //! The log has six parts, each with its own limit, so that a flood of other entries cannot push out the record of what
 //! administrators did. Such a flood may come from refused requests, a busy CI job, a worker, a script that logs in by
-//! ssh, or an import of keys.
+//! ssh, or an import of keys. Within a part, the caller with the most entries loses its oldest ones first, so that a
+//! caller cannot push out the record of what others did.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, VecDeque};
 
 use serde::{Deserialize, Serialize};
@@ -65,6 +67,20 @@ impl Entry {
         };
         format!("{PREFIX}{part}{:017}-{}", self.time, self.machine)
     }
+}
+
+/// Chooses the entries to delete from a part, so that `kept` remain. `users` has the user of each entry, oldest first.
+/// Returns the positions in `users`.
+pub fn surplus(users: &[String], kept: usize) -> Vec<usize> {
+    let mut counts = BTreeMap::<_, usize>::new();
+    let mut ranked = Vec::new();
+    for (index, user) in users.iter().enumerate().rev() {
+        let newer_of_user = counts.entry(user).or_default();
+        ranked.push((*newer_of_user, Reverse(index)));
+        *newer_of_user += 1;
+    }
+    ranked.sort_unstable();
+    ranked.into_iter().skip(kept).map(|(_, Reverse(index))| index).collect()
 }
 
 /// The entries of one machine that are not in the store yet.
@@ -142,6 +158,14 @@ mod tests {
         assert!((1..5000).all(|minute| queue.push(refusal("a", minute * MINUTE))));
         queue.push(Entry::default());
         assert_eq!(queue.waiting.len(), MAX_WAITING / 2 + 1);
+    }
+
+    #[test]
+    fn the_user_with_the_most_entries_loses_the_oldest() {
+        let users = ["ann", "ci", "bob", "ci", "ann", "ci", "ci"].map(str::to_owned);
+        assert!(surplus(&users, 7).is_empty());
+        assert_eq!(surplus(&users, 5), [3, 1]);
+        assert_eq!(surplus(&users, 3), [5, 0, 3, 1]);
     }
 
     #[test]

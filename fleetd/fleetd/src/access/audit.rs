@@ -6,10 +6,10 @@
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use access_core::audit::{Entry, KEPT, PARTS, PREFIX, Queue};
+use access_core::audit::{BATCH, Entry, KEPT, PARTS, PREFIX, Queue, surplus};
 use anyhow::{Context as _, Result};
 use fleet_join::CertificateRole;
-use kv_client::pb::{DeleteRangeRequest, RangeRequest};
+use kv_client::pb::RangeRequest;
 use kv_client::{Client, Txn, op, prefix_end};
 use time::OffsetDateTime;
 use tokio::sync::Notify;
@@ -109,7 +109,7 @@ async fn flush(api: &Api) -> Result<usize> {
     Ok(batch.len())
 }
 
-/// Adds entries, and deletes the oldest ones beyond the limit.
+/// Adds entries, and trims the parts that exceed their limit.
 pub(crate) async fn store(client: &Client, entries: &[Entry], is_from_worker: bool) -> Result<()> {
     let puts =
         entries.iter().map(|entry| op::put(entry.key(is_from_worker), serde_json::json!(entry).to_string()));
@@ -134,13 +134,14 @@ async fn trim(client: &Client, prefix: String) -> Result<()> {
     if counted.count <= KEPT {
         return Ok(());
     }
-    // Read at the same revision as the count, because another manager may be trimming too.
-    let revision = counted.header.map_or(0, |header| header.revision);
-    let oldest = RangeRequest { keys_only: true, limit: counted.count - KEPT + 1, revision, ..all.clone() };
-    if let Some(first_kept) = client.range(oldest).await?.kvs.pop() {
-        client
-            .delete_with(DeleteRangeRequest { key: all.key, range_end: first_kept.key, ..Default::default() })
-            .await?;
+    // Choosing the entries takes a read of the whole part, so make room for many requests at once. Managers that trim
+    // at the same time choose the same entries.
+    let stored = client.range(all).await?.kvs;
+    let user_of = |value| serde_json::from_slice::<Entry>(value).map(|entry| entry.user).unwrap_or_default();
+    let users: Vec<_> = stored.iter().map(|pair| user_of(&pair.value)).collect();
+    for chunk in surplus(&users, KEPT as usize - BATCH).chunks(BATCH) {
+        let deletions = chunk.iter().map(|index| op::delete(stored[*index].key.clone()));
+        client.txn(Txn::new().then(Vec::from_iter(deletions))).await?;
     }
     Ok(())
 }

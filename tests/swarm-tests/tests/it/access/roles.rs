@@ -67,7 +67,14 @@ fn the_log_is_bounded(team: &Team, ana: &User<'_>) {
         ));
         ana.wait_for(&format!("rmachine cluster audit prod | grep -c 'rmachine: {round}'"), "1300");
     }
-    ana.wait_for("rmachine cluster audit prod | grep -c 'rmachine: '", &access_core::audit::KEPT.to_string());
+    let nearly_full = access_core::audit::KEPT - 2 * access_core::audit::BATCH as i64;
+    let count = "$(rmachine cluster audit prod | grep -c 'rmachine: ')";
+    ana.wait_for(
+        &format!("n={count}; [ $n -gt {nearly_full} ] && [ $n -le {} ]", access_core::audit::KEPT),
+        "",
+    );
+    // The flood is in the same part of the log as this older entry of another administrator.
+    ana.must("rmachine cluster audit prod --user ana | grep 'add user ci'");
     ana.must("rmachine cluster audit prod --user ci --since 1h | grep shop_web");
 }
 
