@@ -45,7 +45,8 @@ pub(super) async fn update(control: &Control, call: &Call, term: &str) -> Result
         check_version(&node.version, version).map(|()| (machine.clone(), node.clone()))
     };
     let (machine, node) = control.read(check).await?;
-    let change = async {
+    // The futures are boxed because they nest, and would overflow a thread's stack in a debug build.
+    let change = Box::pin(async {
         if node.spec.role != spec.role {
             control.host.before_role_change(&machine, spec.role).await?;
         }
@@ -54,13 +55,13 @@ pub(super) async fn update(control: &Control, call: &Call, term: &str) -> Result
                 check(state).map(|(machine, node)| vec![with_spec(&machine, &node, spec.clone())])
             })
             .await
-    };
+    });
     if (node.spec.role, spec.role) == (NodeRole::Worker, NodeRole::Manager) {
         let promotion = async {
             control.read(check).await?;
             change.await
         };
-        control.with_node_locked(&machine, promotion).await?;
+        Box::pin(control.with_node_locked(&machine, promotion)).await?;
     } else {
         change.await?;
     }
@@ -80,7 +81,7 @@ pub(super) async fn remove(control: &Control, call: &Call, term: &str) -> Result
         control.host.before_removal(&machine).await?;
         control.forget_node(&machine).await
     };
-    control.with_node_locked(&machine, removal).await?;
+    Box::pin(control.with_node_locked(&machine, Box::pin(removal))).await?;
     Ok(empty(StatusCode::OK))
 }
 
