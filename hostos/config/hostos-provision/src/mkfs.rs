@@ -85,7 +85,10 @@ fn format(call: &Call, format: Format) -> Result<(), String> {
     if let Some(uuid) = marks.uuid.filter(|uuid| uuid::Uuid::parse_str(uuid).is_err()) {
         return Err(format!("`{uuid}` is not a valid UUID"));
     }
-    let old = probe(&device).map_err(failed)?.format;
+    let old = match block_devices::partition_table(&device).map_err(failed)? {
+        Some(table) => format!("a {} partition table", table.kind),
+        None => probe(&device).map_err(failed)?.format,
+    };
     if !matches!(old.as_str(), "" | "swap") && call.force == 0 && io::stdin().is_terminal() {
         return Err(format!("{} contains {old}; --force overwrites it", device.display()));
     }

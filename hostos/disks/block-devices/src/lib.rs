@@ -1,8 +1,9 @@
 //! Finds block devices by the names that configs and unit files use, and identifies their contents.
 //!
 //! Names below `/dev/disk/by-*` are derived from the disks themselves, so they resolve correctly even before PID 1 has
-//! created or updated the links. This crate writes to no device.
+//! created or updated the links. Only [`erase`] writes to a device.
 
+mod blank;
 pub mod gpt;
 mod names;
 mod partition;
@@ -11,8 +12,9 @@ mod probe;
 use std::fs;
 use std::path::{Path, PathBuf};
 
+pub use blank::{erase, is_blank};
 pub use names::links_of;
-pub use partition::disk_of;
+pub use partition::{PartitionTable, disk_of, partition_table};
 pub use probe::{Found, probe};
 
 /// Finds a device that is currently present. `name` is a path, or a tag as in fstab, such as `LABEL=data`. The path may

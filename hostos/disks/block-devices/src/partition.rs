@@ -1,13 +1,53 @@
 //! Finds a partition's disk, and reads the partition's UUID from that disk's table. The image's kernel does not show
-//! the UUID in `/sys`.
+//! the UUID in `/sys`. Also identifies the kind of a disk's table.
 
 use std::fs::{self, File};
+use std::io;
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 
 use uuid::Uuid;
 
+use crate::probe::{is_boot_sector, read_head};
 use crate::{gpt, sys};
+
+/// A partition table that was found on a disk.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct PartitionTable {
+    /// The kind, as `blkid` prints it: `gpt`, `dos`, or `PMBR` for a protective MBR whose GPT header is missing.
+    pub kind: &'static str,
+    /// The disk's id in the table, or an empty string.
+    pub uuid: String,
+}
+
+/// Identifies the partition table of a disk or file.
+///
+/// # Errors
+/// Fails if the disk cannot be read.
+pub fn partition_table(disk: &Path) -> io::Result<Option<PartitionTable>> {
+    Ok(table_in(&read_head(&File::open(disk)?, 0, u64::MAX)?))
+}
+
+fn table_in(head: &[u8]) -> Option<PartitionTable> {
+    const PROTECTIVE: u8 = 0xee;
+    let mut entries = head[gpt::MBR_TABLE..510].chunks(16);
+    let has_boot_flags = entries.clone().all(|entry| matches!(entry[0], 0 | 0x80));
+    if head[510..512] != [0x55, 0xaa] || !has_boot_flags || is_boot_sector(head) {
+        return None;
+    }
+    if !entries.any(|entry| entry[4] == PROTECTIVE) {
+        let id = u32::from_le_bytes(head[440..444].try_into().ok()?);
+        let uuid = if id == 0 { String::new() } else { format!("{id:08x}") };
+        return Some(PartitionTable { kind: "dos", uuid });
+    }
+    // The header is in the second sector, and sectors have one of two sizes.
+    let Some(header) = [&head[512..], &head[4096..]].into_iter().find(|it| it.starts_with(gpt::SIGNATURE))
+    else {
+        return Some(PartitionTable { kind: "PMBR", uuid: String::new() });
+    };
+    Some(PartitionTable { kind: "gpt", uuid: Uuid::from_slice_le(&header[56..72]).ok()?.to_string() })
+}
 
 /// Returns a partition's disk and its number on that disk, or `None` for a whole disk.
 #[must_use]

@@ -7,11 +7,22 @@ use std::path::Path;
 
 use uuid::Uuid;
 
+/// The offset, the magic bytes and the name of each format whose label and UUID are not read.
+const OTHER_FORMATS: [(usize, &[u8], &str); 7] = [
+    (3, b"NTFS    ", "ntfs"),
+    (3, b"EXFAT   ", "exfat"),
+    (3, b"-FVE-FS-", "BitLocker"),
+    (0, b"hsqs", "squashfs"),
+    (0, b"bluestore block device", "ceph_bluestore"),
+    (0, &[0xfc, 0x4e, 0x2b, 0xa9], "linux_raid_member"),
+    (1024, &[0x10, 0x20, 0xf5, 0xf2], "f2fs"),
+];
+
 /// A filesystem that was found on a device.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Found {
-    /// The format: `ext4`, `vfat`, `swap`, `xfs`, `btrfs`, `squashfs`, `iso9660`, `crypto_LUKS` or `linux_raid_member`.
-    /// Empty if no known signature was found.
+    /// The format as `blkid` names it, such as `ext4`, `swap` or `LVM2_member`. Empty if no known signature was found,
+    /// which does not mean that the device [is blank](crate::is_blank).
     pub format: String,
     /// The filesystem's label, or an empty string.
     pub label: String,
@@ -29,6 +40,11 @@ pub fn probe(device: &Path) -> io::Result<Found> {
 
 /// Reads the signatures in the `size` bytes of a disk that begin at `start`.
 pub(crate) fn probe_at(file: &File, start: u64, size: u64) -> io::Result<Found> {
+    Ok(signature(&read_head(file, start, size)?).unwrap_or_default())
+}
+
+/// Reads the part of a device that holds the known signatures. The result is padded with zeros to a fixed length.
+pub(crate) fn read_head(file: &File, start: u64, size: u64) -> io::Result<Vec<u8>> {
     let mut head = vec![0; 72 * 1024];
     let mut length = 0;
     let end = size.min(head.len() as u64) as usize;
@@ -40,7 +56,13 @@ pub(crate) fn probe_at(file: &File, start: u64, size: u64) -> io::Result<Found> 
             Err(error) => return Err(error),
         }
     }
-    Ok(signature(&head).unwrap_or_default())
+    Ok(head)
+}
+
+/// Returns whether the first sector belongs to a filesystem that ends it with the same two bytes as an MBR.
+pub(crate) fn is_boot_sector(head: &[u8]) -> bool {
+    signature(head)
+        .is_some_and(|found| matches!(found.format.as_str(), "vfat" | "ntfs" | "exfat" | "BitLocker"))
 }
 
 fn signature(head: &[u8]) -> Option<Found> {
@@ -66,8 +88,12 @@ fn signature(head: &[u8]) -> Option<Found> {
     if at(0, b"LUKS\xba\xbe") {
         return found("crypto_LUKS", String::new(), text(168, 40));
     }
-    if at(0, b"hsqs") {
-        return found("squashfs", String::new(), String::new());
+    if let Some((.., format)) = OTHER_FORMATS.iter().find(|(offset, magic, _)| at(*offset, magic)) {
+        return found(format, String::new(), String::new());
+    }
+    // LVM's label is in one of the first four sectors.
+    if (0..4).any(|sector| at(sector * 512, b"LABELONE") && at(sector * 512 + 24, b"LVM2 001")) {
+        return found("LVM2_member", String::new(), String::new());
     }
     if at(0x8001, b"CD001") {
         return found("iso9660", text(0x8028, 32), String::new());

@@ -152,11 +152,13 @@ fn plain(errno: Errno) -> MountError {
 fn kinds_on(device: &Path) -> Result<Vec<String>, MountError> {
     let unreadable = |error: io::Error| plain(Errno::from_raw(error.raw_os_error().unwrap_or_default()));
     match block_devices::probe(device).map_err(unreadable)?.format.as_str() {
-        "" => {
+        // The kernel's driver for NTFS has another name.
+        "" | "ntfs" => {
             let loaded = fs::read_to_string("/proc/filesystems").unwrap_or_default();
             Ok(loaded.lines().filter_map(|line| line.strip_prefix('\t')).map(str::to_owned).collect())
         }
-        format @ ("swap" | "crypto_LUKS" | "linux_raid_member") => {
+        format @ ("swap" | "crypto_LUKS" | "BitLocker" | "linux_raid_member" | "LVM2_member"
+        | "ceph_bluestore") => {
             Err(MountError::Invalid(format!("it holds {format}, which is not a filesystem")))
         }
         format => Ok(vec![format.to_owned()]),

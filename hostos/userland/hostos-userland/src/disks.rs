@@ -2,6 +2,7 @@
 
 use std::ffi::OsString;
 use std::fs;
+use std::io;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
@@ -328,8 +329,10 @@ struct Identify {
     devices: Vec<PathBuf>,
 }
 
-/// blkid's exit code for a device that is missing or has no recognised content.
+/// blkid's exit code for a device that is missing or blank. Scripts and kubelet format a device when they see it.
 const NOTHING: u8 = 2;
+/// blkid's exit code for other errors.
+const FAILED: u8 = 4;
 
 pub(crate) fn blkid(args: Vec<OsString>) -> ExitCode {
     let call = match Identify::try_parse_from(args) {
@@ -358,8 +361,17 @@ pub(crate) fn blkid(args: Vec<OsString>) -> ExitCode {
         call.devices.clone()
     };
     let mut found = false;
+    let mut has_failed = false;
     for path in paths {
-        let tags = tags(&path);
+        let content = content_tags(&path).unwrap_or_else(|error| {
+            if !call.devices.is_empty() && error.kind() != io::ErrorKind::NotFound {
+                eprintln!("blkid: {}: {error}", path.display());
+                has_failed = true;
+            }
+            Vec::new()
+        });
+        let mut tags = [content, partition_tags(&path)].concat();
+        tags.retain(|(_, value)| !value.is_empty());
         let token = call.token.as_deref().and_then(|token| token.split_once('='));
         let fits =
             token.is_none_or(|(key, value)| tags.iter().any(|(tag, text)| *tag == key && text == value));
@@ -383,21 +395,33 @@ pub(crate) fn blkid(args: Vec<OsString>) -> ExitCode {
             }
         }
     }
-    ExitCode::from(if found { 0 } else { NOTHING })
+    ExitCode::from(match (has_failed, found) {
+        (true, _) => FAILED,
+        (false, true) => 0,
+        (false, false) => NOTHING,
+    })
 }
 
-fn tags(path: &Path) -> Vec<(&'static str, String)> {
-    let found = probe(path).unwrap_or_default();
-    let device = device_name(path).map(|name| Device { name, partitions: Vec::new(), is_partition: false });
-    let property = |key: &str| device.as_ref().map(|device| device.property(key)).unwrap_or_default();
-    let all = [
-        ("LABEL", found.label),
-        ("UUID", found.uuid),
-        ("TYPE", found.format),
-        ("PARTLABEL", property("PARTNAME")),
-        ("PARTUUID", property("PARTUUID")),
-    ];
-    all.into_iter().filter(|(_, value)| !value.is_empty()).collect()
+/// Describes what a device holds. Unlike in util-linux, data without a known signature has the type `unknown`, because
+/// the list of known signatures is much shorter here.
+fn content_tags(path: &Path) -> io::Result<Vec<(&'static str, String)>> {
+    let mut found = probe(path)?;
+    let table = block_devices::partition_table(path)?;
+    if found.format.is_empty() && table.is_none() && !block_devices::is_blank(path)? {
+        found.format = "unknown".into();
+    }
+    let mut tags = vec![("LABEL", found.label), ("UUID", found.uuid), ("TYPE", found.format)];
+    if let Some(table) = table {
+        tags.extend([("PTUUID", table.uuid), ("PTTYPE", table.kind.into())]);
+    }
+    Ok(tags)
+}
+
+/// Describes a partition's entry in the table of its disk.
+fn partition_tags(path: &Path) -> Vec<(&'static str, String)> {
+    let Some(name) = device_name(path) else { return Vec::new() };
+    let device = Device { name, partitions: Vec::new(), is_partition: false };
+    vec![("PARTLABEL", device.property("PARTNAME")), ("PARTUUID", device.property("PARTUUID"))]
 }
 
 #[cfg(test)]

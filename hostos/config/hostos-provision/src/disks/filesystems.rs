@@ -76,8 +76,6 @@ pub(super) fn make(wanted: &Filesystem, device: &Path) -> Result<(), DiskError> 
 }
 
 fn wipe(device: &Path) -> Result<(), DiskError> {
-    let mut file =
-        std::fs::OpenOptions::new().read(true).write(true).open(device).map_err(failed("open", device))?;
-    let size = crate::filesystem::size_of(&mut file).map_err(failed("measure", device))?;
-    crate::filesystem::wipe_signatures(&file, size).map_err(failed("wipe", device))
+    let file = std::fs::OpenOptions::new().write(true).open(device).map_err(failed("open", device))?;
+    block_devices::erase(&file).map_err(failed("wipe", device))
 }

@@ -133,6 +133,15 @@ fn a_filesystem_that_matches_is_kept_and_another_is_not_overwritten() {
     assert_eq!(probe(image.path()).expect("it can be read").format, "vfat");
     run(&wanted("ext4", "one", true)).expect("it may be wiped");
     assert_ne!(probe(image.path()).expect("it can be read").uuid, first.uuid);
+
+    run(&wanted("none", "", true)).expect("it may be wiped");
+    assert!(block_devices::is_blank(image.path()).expect("it can be read"));
+    let write = |bytes: &[u8]| std::os::unix::fs::FileExt::write_all_at(image.as_file(), bytes, 512);
+    write(b"LABELONE\x01\0\0\0\0\0\0\0\0\0\0\0\x20\0\0\0LVM2 001").expect("it is written");
+    let error = run(&wanted("ext4", "one", false)).expect_err("a physical volume is there");
+    assert!(error.contains("holds LVM2_member already"), "{error}");
+    write(b"leftover").expect("it is written");
+    run(&wanted("ext4", "one", false)).expect("as in Ignition, bytes without a signature are overwritten");
 }
 
 #[test]
