@@ -237,7 +237,8 @@ impl Workstation {
             .with_context(|| format!("no QEMU at {}", path.display()))?;
         stream.set_read_timeout(Some(Duration::from_secs(10)))?;
         let mut lines = BufReader::new(stream.try_clone()?).lines();
-        lines.next().context("no greeting")??;
+        // An event may precede the greeting.
+        while !lines.next().context("no greeting")??.contains("\"QMP\"") {}
         for command in [
             serde_json::json!({ "execute": "qmp_capabilities" }),
             serde_json::json!({ "execute": name, "arguments": arguments }),

@@ -61,15 +61,12 @@ impl Qmp {
         let deadline = Instant::now() + limit;
         let Some(stream) = open(dir, socket_name, deadline, limit)? else { return Ok(None) };
         let mut qmp = Self { stream, buffer: Vec::new(), events: VecDeque::new(), next_id: 0 };
-        let greeting = match qmp.line(deadline) {
-            Ok(Some(greeting)) => greeting,
+        match qmp.greeting(deadline) {
+            Ok(Some(())) => {}
             Ok(None) => return Err(QmpError::TimedOut { command: "greeting".into(), limit }),
             // QEMU was exiting as this client connected.
             Err(QmpError::Closed) => return Ok(None),
             Err(error) => return Err(error),
-        };
-        if greeting.get("QMP").is_none() {
-            return Err(QmpError::Protocol);
         }
         match qmp.execute("qmp_capabilities", json!({}), deadline.saturating_duration_since(Instant::now())) {
             Ok(_) => Ok(Some(qmp)),
@@ -117,6 +114,23 @@ impl Qmp {
         while let Some(message) = self.line(deadline)? {
             if message.get("event").is_some() {
                 return Ok(Some(message));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Waits for the greeting; `None` if it does not arrive in time. QEMU may first send what it had for the socket's
+    /// previous client: events, and the reply to a command for which that client did not wait. These are dropped.
+    fn greeting(&mut self, deadline: Instant) -> Result<Option<()>, QmpError> {
+        while let Some(message) = self.line(deadline)? {
+            if message.get("QMP").is_some() {
+                return Ok(Some(()));
+            }
+            if ["event", "return", "error"].iter().all(|key| message.get(key).is_none()) {
+                return Err(QmpError::Protocol);
+            }
+            if Instant::now() >= deadline {
+                break;
             }
         }
         Ok(None)
@@ -257,6 +271,23 @@ mod tests {
         assert_eq!(error.to_string(), "QEMU refused `x`: no");
         server.join().expect("the server is done");
         assert!(matches!(qmp.event(LIMIT), Err(QmpError::Closed)));
+    }
+
+    #[test]
+    fn only_messages_of_qmp_may_precede_the_greeting() {
+        let (dir, server) = serve(|mut stream| {
+            say(&mut stream, r#"{"timestamp": {"seconds": 1, "microseconds": 2}, "event": "RESUME"}"#);
+            say(&mut stream, r#"{"error": {"desc": "for the previous client"}, "id": 1}"#);
+            say(&mut stream, r#"{"QMP": {}}"#);
+            assert_eq!(hear(&mut stream)["execute"], "qmp_capabilities");
+            say(&mut stream, r#"{"return": {}, "id": 1}"#);
+        });
+        Qmp::connect(dir.path(), "q.sock", LIMIT).expect("connected").expect("someone");
+        server.join().expect("the server is done");
+
+        let (dir, server) = serve(|mut stream| say(&mut stream, r#"{"jsonrpc": "2.0"}"#));
+        assert!(matches!(Qmp::connect(dir.path(), "q.sock", LIMIT), Err(QmpError::Protocol)));
+        server.join().expect("the server is done");
     }
 
     #[test]
