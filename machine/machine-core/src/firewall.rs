@@ -50,6 +50,12 @@ impl Ports {
     pub fn contains(self, other: Self) -> bool {
         self.protocol == other.protocol && self.first <= other.first && other.last <= self.last
     }
+
+    /// Returns whether the two ranges have a port in common.
+    #[must_use]
+    pub fn overlaps(self, other: Self) -> bool {
+        self.protocol == other.protocol && self.first <= other.last && other.first <= self.last
+    }
 }
 
 impl FromStr for Ports {
@@ -87,6 +93,12 @@ impl Source {
         Self { network: IpNet::new_assert(IpAddr::V4(Ipv4Addr::UNSPECIFIED), 0) },
         Self { network: IpNet::new_assert(IpAddr::V6(Ipv6Addr::UNSPECIFIED), 0) },
     ];
+
+    /// Returns whether the two sources have an address in common.
+    #[must_use]
+    pub fn overlaps(self, other: Self) -> bool {
+        self.network.contains(&other.network) || other.network.contains(&self.network)
+    }
 }
 
 impl From<IpAddr> for Source {
@@ -144,9 +156,7 @@ pub fn is_open(rules: &Rules, wanted: Ports) -> bool {
 /// Returns whether any one of the ports has [`clients`].
 #[must_use]
 pub fn is_partly_open(rules: &Rules, wanted: Ports) -> bool {
-    let overlaps =
-        |it: Ports| it.protocol == wanted.protocol && it.first <= wanted.last && wanted.first <= it.last;
-    rules.iter().any(|rule| overlaps(rule.0) && !admits_member(rule))
+    rules.iter().any(|rule| rule.0.overlaps(wanted) && !admits_member(rule))
 }
 
 fn admits_member((ports, Source { network }): &(Ports, Source)) -> bool {

@@ -1,5 +1,8 @@
 //! A cluster's firewall, which applies to the droplets with the cluster's tag. It also filters traffic within their
 //! VPC, and it drops any traffic that no rule allows, even outbound traffic.
+//!
+//! A rule may also deny traffic, and then overrides the allow rules of all firewalls of a droplet. Deny rules are the
+//! user's: rmachine reports them, and never changes them.
 
 use machine_cloud::{ApiResult, Call, ClusterNetwork, Firewall, Owner, RuleFormat};
 use machine_core::driver::{DriverError, MachineDir};
@@ -42,6 +45,17 @@ impl CloudFirewall {
         Format::read(self.inbound())
     }
 
+    /// Returns the deny rules that block some of the traffic that `allowed` admits.
+    fn denials_of(&self, allowed: &Rules) -> Rules {
+        let mut denials = Rules::new();
+        for entry in self.inbound().iter().filter(|entry| !is_allow(entry)) {
+            let addresses = entry["sources"]["addresses"].as_array().into_iter().flatten();
+            denials.extend(addresses.filter_map(|it| Some((ports_of(entry)?, it.as_str()?.parse().ok()?))));
+        }
+        denials.retain(|denied| allowed.iter().any(|it| it.0.overlaps(denied.0) && it.1.overlaps(denied.1)));
+        denials
+    }
+
     fn inbound(&self) -> &[Value] {
         self.inbound_rules.as_deref().unwrap_or_default()
     }
@@ -53,9 +67,7 @@ impl RuleFormat for Format {
     const SOURCES: &'static str = "/sources/addresses";
 
     fn ports(entry: &Value) -> Option<Ports> {
-        let range =
-            entry["ports"].as_str().filter(|range| !["0", "all"].contains(range)).unwrap_or(ALL_PORTS);
-        format!("{range}/{}", entry["protocol"].as_str()?).parse().ok()
+        if is_allow(entry) { ports_of(entry) } else { None }
     }
 
     fn entry(ports: Ports, source: Source) -> Value {
@@ -66,6 +78,17 @@ impl RuleFormat for Format {
         let mut kinds = entry["sources"].as_object().into_iter().flatten();
         kinds.any(|(kind, list)| kind != "addresses" && list.get(0).is_some())
     }
+}
+
+/// Returns whether an entry admits traffic, as an entry without an action does.
+fn is_allow(entry: &Value) -> bool {
+    entry["action"].as_str().is_none_or(|action| action == "allow")
+}
+
+/// Returns the ports of an entry for TCP or UDP, whatever its action is.
+fn ports_of(entry: &Value) -> Option<Ports> {
+    let range = entry["ports"].as_str().filter(|range| !["0", "all"].contains(range)).unwrap_or(ALL_PORTS);
+    format!("{range}/{}", entry["protocol"].as_str()?).parse().ok()
 }
 
 /// The request for a new firewall.
@@ -83,8 +106,11 @@ pub(crate) fn describe(name: &str, tag: &str, ssh_port: u16) -> Value {
 
 impl Client<'_> {
     pub(crate) fn firewall(&self, owner: Owner) -> ApiResult<Option<CloudFirewall>> {
-        let all: Vec<CloudFirewall> = self.list(&format!("{FIREWALLS}?"), "firewalls")?;
-        Ok(all.into_iter().find(|firewall| firewall.owner() == Some(owner)))
+        Ok(self.firewalls()?.into_iter().find(|firewall| firewall.owner() == Some(owner)))
+    }
+
+    fn firewalls(&self) -> ApiResult<Vec<CloudFirewall>> {
+        self.list(&format!("{FIREWALLS}?"), "firewalls")
     }
 
     fn wait_until_applied(&self, CloudFirewall { id, name, .. }: &CloudFirewall) -> ApiResult<()> {
@@ -134,15 +160,28 @@ impl Firewall for DropletProvider {
         remove: &Rules,
     ) -> ApiResult<()> {
         let client = self.client(call)?;
-        let mut firewall =
-            client.firewall(network.owner(machine)?)?.ok_or_else(|| network.missing_firewall())?;
+        let owner = network.owner(machine)?;
+        let tag = tag_of(owner);
+        let mut tagged = client.firewalls()?;
+        tagged.retain(|firewall| firewall.tags.iter().flatten().any(|it| *it == tag));
+        for firewall in &tagged {
+            for (ports, source) in firewall.denials_of(add) {
+                call.warn(format!(
+                    "{ports} stays closed to {source}: remove the deny rule of the firewall {} in DigitalOcean's \
+                     control panel to open it",
+                    firewall.name
+                ));
+            }
+        }
+        let own = tagged.into_iter().find(|firewall| firewall.owner() == Some(owner));
+        let mut firewall = own.ok_or_else(|| network.missing_firewall())?;
         let inbound = Format::edit(firewall.inbound(), add, remove);
         if inbound != firewall.inbound() {
             firewall.inbound_rules = Some(inbound);
             // The API reports "all ports" as "0", but has been known to reject that value in requests, so send a range.
             // ICMP rules take no ports.
             for entry in firewall.inbound_rules.iter_mut().chain(&mut firewall.outbound_rules).flatten() {
-                if let Some(ports) = Format::ports(entry) {
+                if let Some(ports) = ports_of(entry) {
                     entry["ports"] = ports.range().into();
                 } else if let Some(fields) = entry.as_object_mut() {
                     fields.remove("ports");

@@ -92,6 +92,12 @@ impl DigitalOceanMock {
                     Some("1-65535") | None => rule["ports"] = "0".into(),
                     Some(_) => {}
                 }
+                // The values and the default are those of `firewall_rule.yml` in DigitalOcean's OpenAPI description.
+                match rule["action"].as_str() {
+                    None => rule["action"] = "allow".into(),
+                    Some("allow" | "deny") => {}
+                    Some(_) => return error(422, "invalid action"),
+                }
             }
         }
         firewall["status"] = "waiting".into();

@@ -97,8 +97,9 @@ fn the_users_rules_survive_changes_of_the_members() {
         &at_hetzner,
     );
     let at_ocean = [
-        json!({ "protocol": "tcp", "ports": "0", "sources": { "addresses": ["192.0.2.9"] } }),
-        json!({ "protocol": "udp", "ports": "0", "sources": { "addresses": [], "load_balancer_uids": ["lb"] } }),
+        json!({ "action": "deny", "protocol": "udp", "ports": "0", "sources": { "addresses": ["192.0.2.7"] } }),
+        json!({ "action": "allow", "protocol": "tcp", "ports": "0", "sources": { "addresses": ["192.0.2.9"] } }),
+        json!({ "action": "allow", "protocol": "udp", "ports": "0", "sources": { "addresses": [], "load_balancer_uids": ["lb"] } }),
     ];
     members_come_and_go::<DigitalOceanMock>(OCEAN, |mock| &mut mock.firewalls[0]["inbound_rules"], &at_ocean);
 }
@@ -140,6 +141,39 @@ fn the_users_firewall_is_not_widened_and_a_network_in_use_stays() {
     mock.world().service.first("network")["load_balancers"] = json!([1]);
     driver.remove(&fixture.session()).unwrap();
     assert_eq!(mock.resources(), ["network"]);
+}
+
+#[test]
+fn a_deny_rule_is_reported_and_never_changed() {
+    let mock = Mock::<DigitalOceanMock>::start();
+    let fixture = first_of_cluster();
+    let driver = create(OCEAN, &mock, &fixture, "").unwrap();
+    let before = driver.firewall_rules(&fixture.session()).unwrap();
+    let deny = |ports: &str, source: &str| json!({ "action": "deny", "protocol": "tcp", "ports": ports, "sources": { "addresses": [source] } });
+    let denials = [deny("443", "203.0.113.0/24"), deny("25", "0.0.0.0/0")];
+    for list in ["inbound_rules", "outbound_rules"] {
+        mock.world().service.firewalls[0][list].as_array_mut().unwrap().splice(..0, denials.clone());
+    }
+    let tags = mock.world().service.firewalls[0]["tags"].clone();
+    let office = [deny("400-500", "198.51.100.7")];
+    let office =
+        json!({ "id": "1", "name": "office", "status": "succeeded", "tags": tags, "inbound_rules": office });
+    mock.world().service.firewalls.insert(0, office);
+    assert_eq!(driver.firewall_rules(&fixture.session()).unwrap(), before);
+
+    let observer = Warnings::default();
+    let session = &Session { observer: &observer, ..fixture.session() };
+    let https = [Ports::one(Protocol::Tcp, 443)];
+    let web = admitting(&https, &Source::ANYWHERE);
+    driver.change_firewall(session, &web, &admitting(&https, &["203.0.113.0/24".parse().unwrap()])).unwrap();
+    assert_eq!(driver.firewall_rules(session).unwrap(), &before | &web);
+    for list in ["inbound_rules", "outbound_rules"] {
+        assert_eq!(mock.world().service.firewalls[1][list].as_array().unwrap()[..2], denials);
+    }
+    let warnings = observer.text.into_inner().unwrap();
+    assert_eq!(warnings.matches("stays closed").count(), 2, "{warnings}");
+    assert!(warnings.contains("443/tcp stays closed to 203.0.113.0/24"), "{warnings}");
+    assert!(warnings.contains("400-500/tcp stays closed to 198.51.100.7/32"), "{warnings}");
 }
 
 #[test]
