@@ -76,7 +76,9 @@ pub fn check_can_admit(context: &Context, name: &MachineName) -> Result<(), Fail
         Some(Role::Admin) if !cluster::load(context, name)?.is_bootstrapped() => Err(Failure::new(format!(
             "this storage path is logged in to cluster `{name}`, which has no machines left"
         ))
-        .hint(format!("log out with `rmachine cluster rm {name}`; then this command creates a new cluster"))),
+        .hint(format!(
+            "log out with `rmachine cluster logout {name}`; then this command creates a new cluster"
+        ))),
         None | Some(Role::Admin) => Ok(()),
         Some(role) => Err(Failure::new(role.refusal("`create`", Role::Admin))),
     }

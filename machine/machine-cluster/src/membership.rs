@@ -191,12 +191,11 @@ impl Departure {
 
     /// Removes one of the departing machines from the cluster.
     pub fn depart(&self, context: &Context, name: &MachineName) -> Result<(), Failure> {
-        // A manager that joined by itself keeps running, and must not keep the CA's key. Set up the ssh login for that
-        // clean-up now, because the login can be verified only while the machine is a member.
-        let is_joined_manager =
-            joined::membership_of(context, name).is_some_and(|member| member.serves_store);
-        let manager = is_joined_manager.then(|| Machine::load(context, name)).transpose()?;
-        if let Some(Err(failure)) = manager.as_ref().map(machine_control::ssh::target) {
+        // A machine that this workstation did not create may keep running, and must not keep the cluster's keys. Set up
+        // the ssh login for that clean-up now, because the login can be verified only while the machine is a member.
+        let member = joined::membership_of(context, name).filter(|it| it.serves_store || it.origin.is_some());
+        let machine = member.as_ref().map(|_| Machine::load(context, name)).transpose()?;
+        if let Some(Err(failure)) = machine.as_ref().map(machine_control::ssh::target) {
             tracing::debug!(why = failure.message, "no login before the departure");
         }
         if self.silently {
@@ -204,7 +203,9 @@ impl Departure {
         } else {
             deregister(context, &self.cluster, name)?;
         }
-        manager.iter().for_each(daemons::stop);
+        if member.is_some_and(|member| member.serves_store) {
+            machine.iter().for_each(daemons::stop);
+        }
         Ok(())
     }
 }

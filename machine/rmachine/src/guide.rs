@@ -234,6 +234,7 @@ pub(crate) const SYNONYMS: &[(&str, &[&str])] = &[
     ("restore", &["revert", "rollback"]),
     ("cluster leave", &["leave"]),
     ("cluster join", &["join"]),
+    ("cluster logout", &["logout"]),
     ("cluster ls", &["clusters"]),
     ("cluster token", &["token"]),
     ("image ls", &["images"]),

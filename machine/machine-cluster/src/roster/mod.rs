@@ -38,6 +38,15 @@ pub fn sync(context: &Context, name: &MachineName) {
     sync_within(context, name, BRIEF_TIMEOUT);
 }
 
+/// Syncs as [`sync`] does, but waits longer, and fails if the cluster's list cannot be read. Does nothing for a cluster
+/// that has no list.
+pub fn update(context: &Context, name: &MachineName) -> Result<(), Failure> {
+    if !is_shared(context, name) {
+        return Ok(());
+    }
+    sync_with(context, name, &Connection::open(context, name, connection::TIMEOUT)?)
+}
+
 /// Syncs as [`sync`] does, with the caller's timeout. On success, returns the machines that are new, changed or gone.
 pub(crate) fn sync_within(
     context: &Context,

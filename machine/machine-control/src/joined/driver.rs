@@ -128,6 +128,19 @@ impl Driver for Joined {
         })
     }
 
+    /// Refuses a server, which this driver cannot delete. [`super::provider::view`] may have a driver that can.
+    fn check_removal(&self, _session: &Session<'_>) -> Result<(), DriverError> {
+        let Some(origin) = self.link.member.origin.as_ref().filter(|origin| origin.is_server()) else {
+            return Ok(());
+        };
+        let name = &self.place.name;
+        let driver = origin.driver.escape_debug();
+        Err(DriverError::failed(format!(
+            "another workstation created `{name}` with the driver `{driver}`, and only that one can delete it"
+        ))
+        .hint(format!("run `rmachine rm {name}` there")))
+    }
+
     fn remove(&mut self, _session: &Session<'_>) -> Result<(), DriverError> {
         // There is nothing to do. Leaving the cluster has revoked the machine's certificate, and the relay notices when
         // the machine's directory is gone.

@@ -68,6 +68,15 @@ pub struct Origin {
     pub server: Option<serde_json::Value>,
 }
 
+impl Origin {
+    /// Returns whether the machine is a server or a virtual machine that its driver created, and that `rm` must
+    /// therefore delete. A host that existed before the machine outlives it.
+    #[must_use]
+    pub fn is_server(&self) -> bool {
+        !["generic", "metal", "none"].contains(&self.driver.as_str())
+    }
+}
+
 impl Membership {
     /// Creates the membership of a worker that this workstation reaches directly.
     pub fn new(cluster: MachineName, id: String, address: Ipv4Addr) -> Self {

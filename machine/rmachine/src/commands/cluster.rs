@@ -11,6 +11,7 @@ mod login;
 mod port;
 mod power;
 mod restore;
+mod rm;
 mod user;
 
 use std::process::ExitCode;
@@ -19,7 +20,7 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 use machine_cluster::kv::Kv;
 use machine_cluster::quorum::require_majority;
-use machine_cluster::{cluster, detached, join, keys, kubernetes, leave, recover, roster, routing, turn};
+use machine_cluster::{cluster, join, keys, kubernetes, leave, recover, roster, routing, turn};
 use machine_control::context::Context;
 use machine_control::failure::Failure;
 use machine_types::MachineName;
@@ -52,6 +53,8 @@ enum Action {
     User(user::User),
     /// Log in to a cluster with a user's token
     Login(login::Login),
+    /// Delete this workstation's login to a cluster, which keeps running
+    Logout(Name),
     /// Show the audit log of changes, logins and denied requests
     Audit(audit::Audit),
     /// Manage application certificates for the key-value store
@@ -84,8 +87,8 @@ enum Action {
     Harden(Name),
     /// Collect versions, status and logs for a bug report, without secrets
     SupportBundle(bundle::Bundle),
-    /// Remove an empty cluster, or use -f to remove its machines too
-    Rm(Remove),
+    /// Remove an empty cluster, or use --destroy to remove its machines too
+    Rm(rm::Remove),
 }
 
 #[derive(Debug, Args)]
@@ -176,15 +179,6 @@ struct Rotate {
     force: Force,
 }
 
-#[derive(Debug, Args)]
-struct Remove {
-    /// Name of the cluster
-    name: MachineName,
-    /// Also remove the cluster's machines
-    #[arg(long, short)]
-    force: bool,
-}
-
 impl Action {
     /// Returns the cluster's name and the command's name, if this command must hold the cluster's lock for as long as
     /// it runs.
@@ -217,6 +211,7 @@ pub(crate) fn run(context: &Context, args: &ClusterArgs) -> Result<ExitCode, Fai
         Action::Token(args) => token(context, args),
         Action::User(args) => user::run(context, args),
         Action::Login(args) => login::run(context, args),
+        Action::Logout(args) => login::log_out(context, &args.name),
         Action::Audit(args) => audit::run(context, args),
         Action::Cert(args) => cert::run(context, args),
         Action::Address(args) => address::run(context, args),
@@ -254,7 +249,7 @@ pub(crate) fn run(context: &Context, args: &ClusterArgs) -> Result<ExitCode, Fai
             machine_cluster::hardening::harden(context, &args.name).map(|()| ExitCode::SUCCESS)
         }
         Action::SupportBundle(args) => bundle::run(context, args),
-        Action::Rm(args) => remove(context, args),
+        Action::Rm(args) => rm::run(context, args),
     }
 }
 
@@ -306,54 +301,6 @@ fn show(context: &Context, name: &MachineName) -> Result<ExitCode, Failure> {
     roster::sync(context, name);
     let cluster = cluster::load(context, name)?;
     say!("{}", serde_json::to_string_pretty(&cluster).expect("a cluster is plain JSON"));
-    Ok(ExitCode::SUCCESS)
-}
-
-fn remove(context: &Context, args: &Remove) -> Result<ExitCode, Failure> {
-    cluster::reject_newer(context, &args.name)?;
-    let name = &args.name;
-    if keys::is_login(&context.store.cluster(name)) {
-        roster::log_out(context, name)?;
-        eprintln!("note: this workstation has logged out of cluster `{name}`, which keeps running");
-        return Ok(ExitCode::SUCCESS);
-    }
-    let _turn = args.force.then(|| turn::take(context, name, "cluster rm")).transpose()?;
-    let mut machines: Vec<MachineName> =
-        cluster::machines(context, name)?.into_iter().map(|machine| machine.record.name).collect();
-    machines.extend(detached::machines(context, name)?);
-    let dir = context.store.cluster(name);
-    if machines.is_empty() {
-        if !machine_store::is_there(&dir)? {
-            cluster::load(context, name)?;
-        }
-        cluster::reject_logged_out(context, name)?;
-    }
-    if !machines.is_empty() && !args.force {
-        let names: Vec<&str> = machines.iter().map(MachineName::as_str).collect();
-        return Err(Failure::new(format!("cluster `{name}` still has machines: {}", names.join(", ")))
-            .hint(format!("remove them first, or all with `rmachine cluster rm -f {name}`")));
-    }
-    // Add the workers that joined by themselves, which are recorded only as members of the cluster.
-    machines.extend(cluster::all_machines(context, name)?.into_iter().map(|machine| machine.record.name));
-    machines.sort();
-    machines.dedup();
-    let left_over =
-        if machines.is_empty() { Vec::new() } else { crate::commands::rm::remove_all(context, &machines)? };
-    let code = remove_directory(context, name)?;
-    if !left_over.is_empty() {
-        return Err(Failure::new(format!("the provider may still run and bill {}", left_over.join(", ")))
-            .hint("`rmachine gc` tries again; it needs the provider's credentials"));
-    }
-    Ok(code)
-}
-
-fn remove_directory(context: &Context, name: &MachineName) -> Result<ExitCode, Failure> {
-    let dir = context.store.cluster(name);
-    let _lock = cluster::lock(context, name)?;
-    kubernetes::forget(context, name);
-    std::fs::remove_dir_all(&dir)
-        .or_else(|error| if error.kind() == std::io::ErrorKind::NotFound { Ok(()) } else { Err(error) })
-        .map_err(|error| Failure::because(format!("could not remove {}", dir.display()), &error))?;
     Ok(ExitCode::SUCCESS)
 }
 

@@ -11,7 +11,7 @@ use machine_control::confirm::{Answer, ask};
 use machine_control::context::Context;
 use machine_control::drivers;
 use machine_control::failure::Failure;
-use machine_control::joined::provider;
+use machine_control::joined::{Membership, provider};
 use machine_control::machine::{Machine, known};
 use machine_control::progress;
 use machine_control::tasks::each;
@@ -237,18 +237,24 @@ fn remove(
         eprintln!("warning: {}", failure.message);
         let has_no_provider = Machine::load(context, name)
             .is_ok_and(|machine| machine.kind.hypervisor().is_some() || machine.kind.bare_metal().is_some());
-        if let (false, Ok(record)) = (has_no_provider, context.store.load(name)) {
+        if let (false, Ok(mut record)) = (has_no_provider, context.store.load(name)) {
             // `gc` needs the provider's driver for a server that another workstation created.
             if let Ok(server) = Machine::load(context, name).and_then(provider::view)
                 && server.record != record
             {
-                context.store.save(&server.record)?;
+                record = server.record;
+                context.store.save(&record)?;
             }
-            if Machine::load(context, name).is_ok_and(|machine| machine.kind.info().scope == Scope::Machine) {
+            if Membership::of(&record).is_some() {
                 left_over = Some(name.to_string());
+                eprintln!("hint: `{name}` still exists at its provider; delete it there");
+            } else {
+                if Machine::load(context, name).is_ok_and(|it| it.kind.info().scope == Scope::Machine) {
+                    left_over = Some(name.to_string());
+                }
+                context.store.keep_as_leftover(&record)?;
+                eprintln!("hint: `{name}` may still exist at its provider; `rmachine gc` tries again");
             }
-            context.store.keep_as_leftover(&record)?;
-            eprintln!("hint: `{name}` may still exist at its provider; `rmachine gc` tries again");
         }
     }
     keep_rotated_key(context, name)?;
@@ -302,9 +308,13 @@ fn remove_resources(context: &Context, name: &MachineName, erase: bool) -> Resul
     }
     // A host that outlives its record must not keep the cluster's keys.
     let lives_on = machine.kind.info().scope == Scope::Daemons || machine.kind.bare_metal().is_some();
-    if lives_on && dir.join(MEMBER[0]).exists() {
+    let is_created_elsewhere = Membership::of(&machine.record).is_some_and(|member| member.origin.is_some());
+    if lives_on && (is_created_elsewhere || dir.join(MEMBER[0]).exists()) {
         kubernetes::departure::uninstall(&machine);
         daemons::stop(&machine);
+    }
+    if is_created_elsewhere {
+        machine.check_removal()?;
     }
     machine.remove_resources(context.cancel())
 }

@@ -388,6 +388,16 @@ fn machines_that_a_recovery_detached_go_with_the_cluster_unless_they_were_releas
 }
 
 #[test]
+fn the_creator_keeps_its_keys_at_a_logout_and_is_asked_before_a_destruction() {
+    let demo = Demo::new(&["a", "b"]);
+    demo.refused(&["cluster", "logout", "demo"], &["the cluster's own keys"]);
+    assert!(demo.dir().join("ca-key.pem").exists());
+    demo.refused(&["cluster", "rm", "--destroy", "demo"], &["b is deleted with its data", "is unchanged"]);
+    demo.here.ok(&["cluster", "rm", "--destroy", "-f", "demo"]);
+    assert!(demo.here.ok(&["ls", "-q"]).is_empty() && !demo.dir().exists());
+}
+
+#[test]
 fn a_read_goes_to_the_next_fleet_while_the_first_is_still_pending() {
     let demo = Demo::new(&["a", "b"]);
     demo.members.lock().unwrap().get_mut(&10).unwrap().is_slow = true;

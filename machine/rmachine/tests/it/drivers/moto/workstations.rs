@@ -110,14 +110,7 @@ fn a_second_workstation_replaces_upgrades_restores_and_rotates_without_the_first
 
     cloud.prints("! rmachine -s reader rm -y b", "needs the role `admin`");
     cloud.ok(&format!("rmachine rm -y b; rmachine {create} c; rmachine status --cluster prod"));
-    let count = |kind: &str| {
-        let listed: serde_json::Value = cloud
-            .ok(&format!("curl -sS -H 'Authorization: Bearer t' $HCLOUD_ENDPOINT/{kind}"))
-            .parse()
-            .unwrap();
-        listed[kind].as_array().unwrap().len()
-    };
-    assert_eq!(["servers", "networks", "firewalls"].map(count), [2, 1, 1]);
+    assert_eq!(["servers", "networks", "firewalls"].map(|kind| count(&cloud, kind)), [2, 1, 1]);
 
     let output = cloud
         .ok("(cat $RMACHINE_HOSTBOX; echo) > newer; RMACHINE_HOSTBOX=newer rmachine upgrade -f a c 2>&1");
@@ -139,9 +132,92 @@ fn a_second_workstation_replaces_upgrades_restores_and_rotates_without_the_first
     // The first workstation turns up again.
     cloud.ok("rmachine -s stolen cluster login -f $(rmachine cluster user add prod ann --role admin)");
     cloud.eventually("rmachine -s stolen ssh a true; rmachine -s stolen version a");
-    cloud.prints("rmachine -s stolen cluster rm -f prod", "logged out");
+    cloud.prints("! rmachine -s stolen cluster rm -f prod", "`rmachine cluster logout prod`");
+    cloud.prints("rmachine -s stolen cluster rm prod", "logged out");
     assert_eq!(cloud.ok("ls stolen/clusters/prod"), "former-cas");
     cloud.ok("rmachine status --cluster prod");
+}
+
+#[test]
+#[ignore = "needs root: `cargo xtask test` provides for it"]
+fn every_administrator_has_the_creators_commands() {
+    let Some(cloud) = Cloud::start_with("hetzner.py") else { return };
+    let create = create_at_hetzner(&cloud);
+    cloud.ok(&format!("rmachine -s first {create} --hetzner-cluster-network --managers 1 a w"));
+    cloud.ok("rmachine cluster login $(rmachine -s first cluster user add prod ops --role admin)");
+    cloud.ok("rmachine -s reader cluster login $(rmachine cluster user add prod eve --role read)");
+    cloud.eventually("rmachine ssh a true; rmachine ssh w true");
+
+    only_destroy_destroys(&cloud);
+}
+
+fn only_destroy_destroys(cloud: &Cloud) {
+    let before = count(cloud, "servers");
+    cloud.prints("! rmachine -s first cluster logout prod", "the cluster's own keys");
+    cloud.prints("! rmachine -s reader cluster rm --destroy -f prod", "needs the role `admin`");
+    cloud.prints("rmachine -s reader cluster logout prod", "logged out");
+    assert_eq!(cloud.ok("rmachine -s reader ls -q; rmachine -s reader cluster ls -q"), "");
+    cloud.prints("! rmachine cluster rm -f prod", "`rmachine cluster rm --destroy prod`");
+    for path in ["first", ".rmachine"] {
+        cloud
+            .prints(&format!("! rmachine -s {path} cluster rm --destroy prod"), "w is deleted with its data");
+    }
+    cloud.prints("! HCLOUD_TOKEN= rmachine cluster rm --destroy -f prod", "`w` cannot be deleted");
+
+    // For a moment, the list says that `w` has a driver whose servers only their creator can delete.
+    let list = "/_coreos.com/fleet/admin/machines";
+    let rename = |from: &str, to: &str| {
+        cloud.ok(&format!(
+            r#"rmachine kvctl put {list} "$(rmachine kvctl get --print-value-only {list} | sed 's/"{from}"/"{to}"/g')""#
+        ));
+    };
+    rename("hetzner", "proxmox");
+    cloud.prints("! rmachine cluster rm --destroy -f prod", "created `w` with the driver `proxmox`");
+    cloud.prints("! rmachine rm -y w", "only that one can delete it");
+    rename("proxmox", "hetzner");
+    assert_eq!(count(cloud, "servers"), before);
+    cloud.ok("rmachine status --cluster prod");
+
+    cloud.ok("echo y | rmachine cluster rm --destroy prod");
+    assert_eq!(["servers", "networks", "firewalls"].map(|kind| count(cloud, kind)), [0, 0, 0]);
+    // Hetzner does not show whether a missing server was deleted or is in another account.
+    cloud.prints("! rmachine -s first cluster rm -f prod", "the provider lists nothing");
+    assert_eq!(
+        cloud.ok(
+            "for path in first .rmachine; do rmachine -s $path ls -q; rmachine -s $path cluster ls -q; done"
+        ),
+        ""
+    );
+}
+
+#[test]
+#[ignore = "needs root: `cargo xtask test` provides for it"]
+fn adopted_hosts_outlive_a_destroyed_cluster_without_its_keys() {
+    let Some(cloud) = Cloud::start_with("hetzner.py") else { return };
+    let hosts = [("a", 1), ("v", 2), ("w", 3)];
+    super::moves::start_hosts(&cloud, &hosts);
+    for (name, host) in hosts {
+        cloud.ok(&format!(
+            "rmachine -s first create -d generic --generic-ip-address 10.7.0.{host} --generic-ssh-user core \
+             --generic-ssh-key key --engine-opt cgroup-parent={} --cluster prod --managers {} {name}",
+            cloud.cgroup(),
+            u8::from(name == "a")
+        ));
+    }
+    cloud.ok("rmachine cluster login $(rmachine -s first cluster user add prod ops --role admin)");
+    cloud.eventually("rmachine ssh a true; rmachine ssh v true; rmachine ssh w true");
+    cloud.ok("rmachine rm -y v");
+    cloud.prints("echo y | rmachine cluster rm --destroy prod", "w keeps running with its data");
+    for (name, _) in hosts {
+        cloud.ok(&format!("rmachine -s first ssh {name} sudo test ! -e /var/lib/fleet/tls"));
+    }
+}
+
+/// Counts the resources of one kind at Hetzner.
+fn count(cloud: &Cloud, kind: &str) -> usize {
+    let listed: serde_json::Value =
+        cloud.ok(&format!("curl -sS -H 'Authorization: Bearer t' $HCLOUD_ENDPOINT/{kind}")).parse().unwrap();
+    listed[kind].as_array().unwrap().len()
 }
 
 #[test]
@@ -171,7 +247,7 @@ fn a_login_at_another_address_shares_the_firewall_and_restores_a_lost_cluster() 
     cloud.prints(&format!("! rmachine {create} b"), "log out");
     assert_eq!(cloud.ec2("DescribeInstances", "name"), ["terminated"]);
     cloud.ok(&format!(
-        "rmachine cluster rm prod; rmachine {create} b; rmachine cluster restore -f prod prod.db"
+        "rmachine cluster logout prod; rmachine {create} b; rmachine cluster restore -f prod prod.db"
     ));
     cloud.ok(&format!("rmachine ssh b '{IMPORT_BUSYBOX}'"));
     cloud.eventually(
