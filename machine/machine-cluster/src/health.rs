@@ -8,9 +8,12 @@ use machine_control::context::Context;
 use machine_control::machine::Machine;
 use machine_control::{engine, ssh};
 use machine_core::cluster::Cluster;
+use machine_pki::Certificate;
 use machine_types::{MachineName, State};
 use scaled_timeout::scaled;
 use serde_json::Value;
+use time::OffsetDateTime;
+use time::format_description::well_known::Rfc3339;
 
 use crate::kv::Kv;
 use crate::liveness::Liveness;
@@ -29,9 +32,45 @@ pub struct Reports {
     pub problems: BTreeMap<MachineName, Vec<String>>,
     /// The machines that have responded.
     pub answered: BTreeSet<MachineName>,
-    /// Whether a machine cannot be queried because of an expired certificate. The missing response then says nothing
-    /// about the quorum.
+    /// Whether a machine cannot be queried because a certificate has expired or is not valid yet. The missing response
+    /// then says nothing about the quorum.
     pub has_expired_certificate: bool,
+    /// The clocks of the machines whose engines [`Self::add_indirect`] has queried.
+    pub clocks: BTreeMap<MachineName, Clock>,
+}
+
+/// How far a machine's clock is ahead of this workstation's. The machine reads its clock at an unknown moment during a
+/// request, so only a range of seconds is known.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Clock {
+    least: i64,
+    most: i64,
+}
+
+impl Clock {
+    /// Creates a clock that is at least `least` and at most `most` seconds ahead.
+    #[must_use]
+    pub fn between(least: i64, most: i64) -> Self {
+        Self { least: least.min(most), most: most.max(least) }
+    }
+
+    /// Reads the clock in an engine's `/info`, which was requested at `sent` and arrived at `received`.
+    fn of(info: &Value, sent: OffsetDateTime, received: OffsetDateTime) -> Option<Self> {
+        let shown = OffsetDateTime::parse(info["SystemTime"].as_str()?, &Rfc3339).ok()?;
+        Some(Self::between((shown - received).whole_seconds(), (shown - sent).whole_seconds()))
+    }
+
+    /// Returns the seconds by which this clock is certainly ahead of another. They are negative if it is behind.
+    #[must_use]
+    pub fn ahead_of(self, other: Self) -> i64 {
+        0.clamp(self.least - other.most, self.most - other.least)
+    }
+
+    /// Returns the seconds by which this clock is certainly ahead of this workstation's.
+    #[must_use]
+    pub fn offset(self) -> i64 {
+        self.ahead_of(Self::between(0, 0))
+    }
 }
 
 impl Reports {
@@ -45,7 +84,12 @@ impl Reports {
             let problems = match answer {
                 Ok(health) => problems_in(&health),
                 Err(error) => {
-                    let expiry = expiry(&name, &error);
+                    let expiry = invalid_certificate(
+                        &name,
+                        &error,
+                        own_certificate(kv),
+                        crate::keys::is_login(&kv.directory),
+                    );
                     reports.has_expired_certificate |= expiry.is_some();
                     Vec::from_iter(expiry)
                 }
@@ -68,18 +112,24 @@ impl Reports {
         probed: &BTreeMap<MachineName, Liveness>,
     ) {
         let query = &|name: &MachineName| {
-            let mut problems = of_engine(&engine_info(&Machine::load(context, name).ok()?));
+            let machine = Machine::load(context, name).ok()?;
+            let sent = OffsetDateTime::now_utc();
+            let info = engine_info(&machine);
+            let clock = Clock::of(&info, sent, OffsetDateTime::now_utc());
+            let mut problems = of_engine(&info);
             // A store timeout here means only one slow request, because the store has a leader and this machine's
             // fleetd reports no lag.
             problems.retain(|it| !is_store_timeout(it) && !it.starts_with(STORE_SILENT));
-            Some((name.clone(), problems))
+            Some((name.clone(), problems, clock))
         };
         let running = probed.iter().filter(|(_, it)| it.state == Some(State::Running)).map(|(name, _)| name);
         let silent = running.filter(|name| !self.problems.contains_key(*name));
-        let mut found: Vec<_> = std::thread::scope(|scope| {
+        let engines: Vec<_> = std::thread::scope(|scope| {
             let queries: Vec<_> = silent.map(|name| scope.spawn(move || query(name))).collect();
             queries.into_iter().filter_map(|query| query.join().ok()?).collect()
         });
+        self.clocks.extend(engines.iter().filter_map(|(name, _, clock)| Some((name.clone(), (*clock)?))));
+        let mut found: Vec<_> = engines.into_iter().map(|(name, problems, _)| (name, problems)).collect();
         let is_running_worker = |it: &Liveness| crate::joined::is_worker(&it.machine) && !it.is_unreachable;
         let joined =
             cluster.members.iter().filter(|(name, _)| probed.get(*name).is_some_and(is_running_worker));
@@ -124,12 +174,65 @@ fn problems_in(health: &Value) -> Vec<String> {
     problems.filter_map(|it| Some(format!("{}; {}", it["cause"].as_str()?, it["remedy"].as_str()?))).collect()
 }
 
-fn expiry(name: &MachineName, error: &str) -> Option<String> {
-    // Match the text of rustls' messages, because a connection error keeps only the text of its cause. A TLS alert
-    // means that the machine rejected this workstation's certificate.
-    let whose = if error.contains("alert") { "this workstation's certificate" } else { "its certificate" };
-    let remedy = format!("if the clocks are right, `rmachine regenerate-certs {name}` issues another");
-    error.to_lowercase().contains("expired").then(|| format!("{whose} for the cluster has expired; {remedy}"))
+/// Returns the state of this workstation's certificate for the cluster.
+fn own_certificate(kv: &Kv) -> Option<Validity> {
+    let read = |file| std::fs::read_to_string(kv.directory.join(file)).ok();
+    let own = Certificate::read(&read("cert.pem")?, &read("ca.pem")?).ok()?;
+    let now = OffsetDateTime::now_utc();
+    Some(if now < own.not_before {
+        Validity::NotYet
+    } else if now > own.not_after {
+        Validity::Expired
+    } else {
+        Validity::Valid
+    })
+}
+
+/// The state of a certificate by this workstation's clock.
+#[derive(Clone, Copy)]
+enum Validity {
+    NotYet,
+    Valid,
+    Expired,
+}
+
+/// Explains a connection error that the dates of a certificate have caused. `own` is the state of this workstation's
+/// certificate.
+fn invalid_certificate(
+    name: &MachineName,
+    error: &str,
+    own: Option<Validity>,
+    is_login: bool,
+) -> Option<String> {
+    // Match the text of rustls' messages, because a connection error keeps only the text of its cause.
+    let error = error.to_lowercase();
+    let compare = format!("compare `date -u` here with `rmachine ssh {name} date -u`");
+    let renew = format!("if the clocks are right, `rmachine regenerate-certs {name}` issues another");
+    if error.contains("not valid yet") || error.contains("notvalidyet") {
+        return Some(format!("its certificate for the cluster is not valid yet; {compare}"));
+    }
+    if !error.contains("expired") {
+        return None;
+    }
+    if !error.contains("alert") {
+        return Some(format!("its certificate for the cluster has expired; {renew}"));
+    }
+    // The machine has rejected this workstation's certificate. TLS has only one alert for both ends of the period.
+    let problem = match own {
+        Some(Validity::NotYet) => {
+            "is not valid yet; this workstation's clock is behind, or that of the manager that \
+                                   issued it is ahead, which an administrator's `status` shows"
+                .to_owned()
+        }
+        Some(Validity::Valid) => {
+            format!("is valid by this workstation's clock, but not by the machine's; {compare}")
+        }
+        _ if is_login => {
+            "has expired; ask an administrator for a new token, and run `rmachine cluster login`".to_owned()
+        }
+        _ => format!("has expired; {renew}"),
+    };
+    Some(format!("this workstation's certificate for the cluster {problem}"))
 }
 
 /// Returns the engine's `/info`, or null if the engine does not answer.
@@ -155,4 +258,35 @@ fn of_engine(info: &Value) -> Vec<String> {
         .chain(disks)
         .map(str::to_owned)
         .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_clock_is_wrong_only_by_what_the_round_trip_cannot_explain() {
+        let at = |time: &str| OffsetDateTime::parse(&format!("2027-01-04T{time}Z"), &Rfc3339).unwrap();
+        let offset = |shown: &str| {
+            let info = serde_json::json!({ "SystemTime": format!("2027-01-04T{shown}") });
+            Clock::of(&info, at("10:00:00"), at("10:05:00")).map(Clock::offset)
+        };
+        assert_eq!(offset("10:04:00.5Z"), Some(0));
+        assert_eq!(offset("12:04:00+02:00"), Some(0));
+        assert_eq!(offset("10:06:00Z"), Some(60));
+        assert_eq!(offset("09:59:00Z"), Some(-60));
+        assert_eq!(offset("never"), None);
+    }
+
+    #[test]
+    fn a_rejected_certificate_is_called_expired_only_if_it_is() {
+        let explain = |own| {
+            let alert = "received fatal alert: CertificateExpired";
+            invalid_certificate(&"a".parse().unwrap(), alert, Some(own), true).unwrap()
+        };
+        assert!(explain(Validity::Expired).contains("has expired; ask an administrator for a new token"));
+        for own in [Validity::NotYet, Validity::Valid] {
+            assert!(explain(own).contains("clock") && !explain(own).contains("expired"), "{}", explain(own));
+        }
+    }
 }

@@ -10,7 +10,7 @@ use machine_control::context::Context;
 use machine_control::failure::Failure;
 use machine_control::machine::{Machine, READY_LIMIT, locked};
 use machine_control::progress::Printer;
-use machine_core::cluster::Entry;
+use machine_core::cluster::{Cluster, Entry};
 use machine_core::driver::Observer;
 use machine_driver::Attachment;
 use machine_types::{MachineName, State};
@@ -20,9 +20,9 @@ use crate::leave::detach;
 use crate::member::{JOIN_TIMEOUT, announce, configure, wait_until_voting, wait_until_working};
 use crate::membership::deregister;
 use crate::plan::Plan;
-use crate::quorum::require_majority;
+use crate::quorum::{machine_of, observe, require_majority};
 use crate::routing::{self, PeerAddress};
-use crate::{cluster, daemons, firewall, keys, kubernetes, moved, roles, switch, turn};
+use crate::{cluster, daemons, firewall, keys, kubernetes, moved, roles, roster, switch, turn};
 
 /// How long a machine waits for its turn to join. The store accepts one learner at a time, so machines queue.
 const QUEUE_TIMEOUT: Duration = Duration::from_secs(1800);
@@ -75,6 +75,9 @@ pub fn join_with(
             .hint(format!("take it off with `rmachine cluster leave {name}` first")));
     }
     let record = cluster::load(context, cluster)?;
+    if let Some(learner) = started_learner(context, &record, name) {
+        return crate::member::finish_learner(context, cluster, name, learner);
+    }
     if let Some(own) = crate::joined::membership_of(context, name)
         && (own.cluster != *cluster || record.members.contains_key(name))
     {
@@ -98,6 +101,18 @@ pub fn join_with(
     }
     let address = choose_address(context, cluster, &machine, terms.address, is_node)?;
     add(context, cluster, &mut machine, Some(address), terms.role, &printer, start)
+}
+
+/// Returns the id of a machine's store member if that member runs but does not vote. An interrupted join leaves it so.
+fn started_learner(context: &Context, record: &Cluster, name: &MachineName) -> Option<u64> {
+    if !record.members.contains_key(name) {
+        return None;
+    }
+    let seen = observe(context, record).ok()?;
+    let member = seen.members.iter().find(|it| machine_of(record, it).as_ref() == Some(name))?;
+    let runs = seen.statuses.get(name).is_some_and(|own| own.id == member.id)
+        || seen.unobserved.contains(&member.id);
+    (member.is_learner && runs).then_some(member.id)
 }
 
 /// Adds a new machine to a routed cluster as a manager; see [`join_new_with`].
@@ -255,6 +270,8 @@ fn become_member(
         ));
     }
     configure(context, plan, machine, address)?;
+    // List the machine before it runs, or other workstations would take it for one that joined by itself.
+    roster::sync(context, cluster);
     daemons::start(machine, role)?;
     match role {
         MemberRole::Manager => wait_until_voting(context, plan, machine, printer)?,

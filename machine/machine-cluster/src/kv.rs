@@ -2,7 +2,7 @@
 //! certificate.
 
 use std::collections::BTreeMap;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
@@ -43,6 +43,8 @@ const LEARNER_REFUSAL: &str = kv_api::ErrorKind::NotSupportedForLearner.text();
 /// A client for the members of one cluster.
 pub struct Kv {
     name: MachineName,
+    /// The cluster's directory, which has the client certificate.
+    pub(crate) directory: PathBuf,
     tls: Tls,
     runtime: Runtime,
     /// The name, the kv endpoint and the fleetd endpoint of each machine.
@@ -88,6 +90,7 @@ impl Kv {
         let dir = context.store.cluster(name);
         let kv = Self {
             name: name.clone(),
+            directory: dir.clone(),
             tls: tls(&dir)?,
             runtime: tasks::runtime()?,
             machines: found.iter().map(at).collect(),

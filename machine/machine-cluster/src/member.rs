@@ -235,6 +235,22 @@ pub fn finish_joining(context: &Context, cluster: &MachineName, machine: &Machin
     wait_until_voting(context, &plan, machine, &Printer::new(name))
 }
 
+/// Finishes joining a manager whose store member is the learner `id`. It needs nothing from the workstation that began.
+pub(crate) fn finish_learner(
+    context: &Context,
+    cluster: &MachineName,
+    name: &MachineName,
+    id: u64,
+) -> Result<(), Failure> {
+    promote(context, cluster, id).map_err(|failure| {
+        failure
+            .within(&format!("the kv of `{name}` does not catch up"))
+            .hint(format!("look at `rmachine ssh {name} sudo journalctl -u kv.service`"))
+    })?;
+    Printer::new(name).step("voting in the cluster's kv");
+    mark_complete(context, &Plan::of_one(cluster, name, Entry::Join, MemberRole::Manager), name)
+}
+
 /// Waits until the fleet sees a worker.
 pub fn wait_until_working(
     context: &Context,

@@ -10,6 +10,7 @@ use machine_types::State;
 
 use crate::address;
 use crate::failure::Failure;
+use crate::joined::Membership;
 use crate::machine::Machine;
 use crate::ssh::output_as_root;
 
@@ -53,6 +54,15 @@ pub fn how_to_start(machine: &Machine) -> String {
     let can_start = machine.kind.bare_metal().is_some() && !address::is_displaced(machine);
     let start = if can_start { &start } else { "turn it on" };
     format!("{start}; if it runs at a new address: `rmachine relocate {name}=ADDRESS`")
+}
+
+/// Returns advice for a stopped machine that `rmachine start` alone may not bring back, because rmachine does not
+/// control its power or cannot look up its address.
+pub fn start_by_hand(machine: &Machine) -> Option<String> {
+    if address::stored(machine).is_some() {
+        return Some(how_to_start(machine));
+    }
+    Membership::of(&machine.record).map(|_| "turn it on".to_owned())
 }
 
 /// Returns the failure for a machine that [waits for space](Machine::waits_for_space).

@@ -36,12 +36,17 @@ pub(crate) const HOST_KEY: &str = "ssh_host_ed25519_key";
 const OUR_IMAGE: &str = "hostos";
 
 /// Returns the entries of a cluster's members. A member that is joining again, or whose record is unreadable, keeps its
-/// `known` entry.
+/// `known` entry. A new manager is listed as soon as it has its certificate, so that any workstation can finish or
+/// remove it if its joining is interrupted.
 pub(super) fn describe_all(context: &Context, record: &Cluster, known: &Entries) -> Entries {
     let entry = |(name, member): (&MachineName, &Member)| {
         let id = member.machine?;
+        let is_new_manager =
+            || !known.contains_key(&id) && context.store.machine(name).join(keys::MEMBER[0]).exists();
         let entry = match Machine::load(context, name) {
-            Ok(machine) if machine.record.id == id && (member.complete || member.worker) => {
+            Ok(machine)
+                if machine.record.id == id && (member.complete || member.worker || is_new_manager()) =>
+            {
                 describe(&machine, member)
             }
             _ => None,

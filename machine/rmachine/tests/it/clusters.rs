@@ -441,6 +441,14 @@ fn status_blames_an_expired_certificate_and_not_the_quorum() {
 }
 
 #[test]
+fn status_blames_the_clock_for_a_certificate_that_is_not_valid_yet() {
+    let demo = Demo::with_certificates_of(&["a"], time::OffsetDateTime::now_utc() + time::Duration::hours(3));
+    let status = demo.here.run(&["status", "--cluster", "demo"]).out;
+    assert!(status.contains("`a`: its certificate for the cluster is not valid yet"), "{status}");
+    assert!(!status.contains("expired") && !status.contains("recover"), "{status}");
+}
+
+#[test]
 fn status_counts_the_days_of_the_certificate_that_a_machine_uses() {
     let issued =
         time::OffsetDateTime::now_utc() - machine_pki::CERTIFICATE_LIFE + time::Duration::hours(10 * 24 + 12);

@@ -148,7 +148,39 @@ fn every_administrator_has_the_creators_commands() {
     cloud.ok("rmachine -s reader cluster login $(rmachine cluster user add prod eve --role read)");
     cloud.eventually("rmachine ssh a true; rmachine ssh w true");
 
+    a_learner_is_a_problem_that_a_colleague_solves(&cloud, &create);
     only_destroy_destroys(&cloud);
+}
+
+/// Kills `create` between the start of a manager's store and its promotion.
+fn a_learner_is_a_problem_that_a_colleague_solves(cloud: &Cloud, create: &str) {
+    cloud.ok("cp -a first older");
+    cloud.ok(&format!("rmachine -s first {create} x > create.log 2>&1 & echo $! > pid"));
+    // While the workstation cannot reach the store of `x`, `create` waits for it.
+    let servers = "curl -sS $HCLOUD_ENDPOINT/servers?name=x | grep -o '203.0.113.[0-9]*'";
+    cloud.eventually(servers);
+    let route = format!("to {} ipproto tcp dport 2379 prohibit", cloud.ok(servers));
+    cloud.configure(&format!("ip rule add {route}"));
+    cloud.eventually("rmachine fleetctl list-machines --no-legend | wc -l | grep 3");
+    cloud.ok("kill -9 $(cat pid)");
+    cloud.configure(&format!("ip rule del {route}"));
+    for path in ["first", ".rmachine", "reader"] {
+        cloud.eventually(&format!(
+            "! rmachine -s {path} status --cluster prod > status; grep '`rmachine cluster join prod x`' status"
+        ));
+    }
+    cloud.ok("rmachine cluster join prod x");
+    cloud.ok(&format!("rmachine -s first {create} x"));
+
+    // Without a quorum, a copy of the storage path cannot learn of `x`.
+    cloud.ok("rmachine -s first ssh x sudo systemctl stop kv.service");
+    let status = cloud.ok("! rmachine -s older status --cluster prod");
+    assert!(status.contains("`x` is unknown here") && !status.contains("member remove"), "{status}");
+    cloud.ok("rmachine -s first ssh x sudo systemctl start kv.service");
+    for path in ["first", "older", ".rmachine", "reader"] {
+        cloud.eventually(&format!("rmachine -s {path} status --cluster prod --format json > status"));
+        assert_eq!(cloud.ok(r#"grep -c '"ClockOffset": 0' status"#), "3");
+    }
 }
 
 fn only_destroy_destroys(cloud: &Cloud) {
