@@ -10,7 +10,7 @@ use std::time::Duration;
 use machine_control::context::Context;
 use machine_control::engine;
 use machine_control::failure::Failure;
-use machine_control::joined::provider;
+use machine_control::joined::{Membership, provider};
 use machine_control::machine::Machine;
 use machine_core::driver::Protocol;
 use machine_core::firewall::{Ports, Rules, Source, admitting, closing, is_open};
@@ -20,7 +20,7 @@ use machine_types::MachineName;
 use serde_json::Value;
 
 use crate::firewall::{self, by_shared_firewall, in_session};
-use crate::{cluster, kubernetes};
+use crate::{cluster, keys, kubernetes};
 
 const TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -92,16 +92,25 @@ pub fn warn_of_outsiders(context: &Context, name: &MachineName) {
 /// Prints a warning for each port that a container or service publishes but a firewall of the cluster blocks. Also
 /// warns if a firewall was deleted.
 pub fn warn_of_closed(context: &Context, name: &MachineName) {
-    let machines = cluster::machines(context, name).unwrap_or_default();
+    let machines = cluster::all_machines(context, name).unwrap_or_default();
+    let machines: Vec<Machine> = machines.into_iter().filter_map(|it| provider::view(it).ok()).collect();
+    let is_user = keys::is_login(&context.store.cluster(name));
     let mut closed: BTreeMap<Ports, String> = BTreeMap::new();
     for group in by_shared_firewall(name, &machines) {
-        let mut published = published_by_engines(&group);
+        let mut published = published_by_engines(context, &group);
         // Errors are ignored here, because `status` reports a Kubernetes API that does not answer.
         published.extend(kubernetes::status::published_ports(context, name, TIMEOUT).unwrap_or_default());
+        // Users need not have the provider's credentials, so do not ask for them without a reason.
+        if is_user && published.is_empty() {
+            continue;
+        }
         let published =
             published.into_iter().map(|((it, _), owner)| (Ports::one(it.protocol, it.port), owner));
         match rules(context, group[0]) {
             Ok(rules) => closed.extend(published.filter(|(port, _)| !is_open(&rules, *port))),
+            Err(failure) if is_user => {
+                eprintln!("note: the firewall is not checked for published ports: {}", failure.message);
+            }
             Err(failure) => {
                 eprintln!("warning: {}", failure.message);
                 if !failure.hint.is_empty() {
@@ -118,14 +127,20 @@ pub fn warn_of_closed(context: &Context, name: &MachineName) {
 }
 
 /// Returns the ports that the machines publish at their public addresses. Machines that do not answer are skipped.
-fn published_by_engines(machines: &[&Machine]) -> Bindings {
+fn published_by_engines(context: &Context, machines: &[&Machine]) -> Bindings {
     thread::scope(|scope| {
         let mut queries = Vec::new();
         for machine in machines {
-            let Some(url) = machine.driver.engine_url() else { continue };
+            let name = &machine.record.name;
             let public: Option<IpAddr> = machine.driver.address().and_then(|address| address.parse().ok());
             let keys = &machine.place.dir;
             queries.push(scope.spawn(move || {
+                // The engine of another workstation's machine is reached through a relay, which `url` opens.
+                let stored = Machine::load(context, name).ok()?;
+                let url = match Membership::of(&stored.record) {
+                    Some(_) => stored.url().ok()?,
+                    None => stored.driver.engine_url()?,
+                };
                 let get = |path| {
                     serde_json::from_slice::<Value>(&engine::get(&url, keys, path, TIMEOUT).ok()?).ok()
                 };

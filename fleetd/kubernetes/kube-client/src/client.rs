@@ -31,6 +31,8 @@ const JSON: &str = "application/json";
 pub struct Client {
     remote: Arc<Remote>,
     host: Arc<str>,
+    /// The path below which a proxy serves the API. It is empty for the API server itself.
+    prefix: Arc<str>,
     timeout: Duration,
 }
 
@@ -40,7 +42,7 @@ impl Client {
     pub fn new(endpoint: &str, tls: Option<Tls>, dialer: Option<Dialer>) -> Self {
         let host = endpoint.split_once("://").map_or(endpoint, |(_, host)| host).trim_end_matches('/');
         let remote = Remote::at(endpoint.to_owned(), tls, dialer, KEPT_CONNECTIONS, CONNECT_TIMEOUT);
-        Self { remote: Arc::new(remote), host: host.into(), timeout: TIMEOUT }
+        Self { remote: Arc::new(remote), host: host.into(), prefix: "".into(), timeout: TIMEOUT }
     }
 
     /// Creates a client from PEM files. Each new connection reads the files again, so a renewed certificate takes
@@ -56,6 +58,12 @@ impl Client {
     #[must_use]
     pub fn with_timeout(self, timeout: Duration) -> Self {
         Self { timeout, ..self }
+    }
+
+    /// Sends each request below `prefix`, such as `/kubernetes`, at which a proxy serves the API.
+    #[must_use]
+    pub fn with_prefix(self, prefix: &str) -> Self {
+        Self { prefix: prefix.into(), ..self }
     }
 
     /// Fetches one object as JSON. [`Object::decode`] converts it to a typed value.
@@ -176,7 +184,7 @@ impl Client {
         let failed = |error| Error::connection(&describe(method, path), error);
         let request = Request::builder()
             .method(method)
-            .uri(path)
+            .uri(format!("{}{path}", self.prefix))
             .header(header::HOST, &*self.host)
             .header(header::USER_AGENT, concat!("rmachine/", env!("CARGO_PKG_VERSION")))
             .header(header::ACCEPT, "application/json, */*")

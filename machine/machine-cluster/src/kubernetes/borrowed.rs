@@ -9,11 +9,12 @@ use machine_control::context::Context;
 use machine_control::failure::{self, Failure};
 use machine_control::machine::Machine;
 use machine_control::ssh;
-use machine_kubernetes::{Installation, kubeconfig};
+use machine_kubernetes::{Installation, Settings, kubeconfig};
+use machine_provision::Shell;
 use machine_types::MachineName;
 use serde_json::Value;
 
-use super::{cluster_of, control_plane, directory};
+use super::{directory, has_nodes};
 use crate::{cluster, keys, roles, roster};
 
 /// The lock file in a cluster's directory. Every command that uses the keys holds a shared lock on it.
@@ -46,11 +47,6 @@ pub fn keys_around<'a>(context: &'a Context, machines: &[MachineName]) -> Vec<Ke
 }
 
 impl Keys<'_> {
-    fn has_nodes(&self) -> bool {
-        let machines = control_plane(self.context, &self.cluster).unwrap_or_default();
-        machines.iter().any(|machine| cluster_of(machine).is_some())
-    }
-
     fn fetch(&mut self) -> Result<(), Failure> {
         let path = self.context.store.cluster(&self.cluster);
         if keys::is_login(&path) {
@@ -61,7 +57,7 @@ impl Keys<'_> {
                     Failure::because(format!("could not lock {}", path.display()), &error)
                 })?);
         }
-        if !self.has_nodes() {
+        if !has_nodes(self.context, &self.cluster) {
             return Ok(());
         }
         let managers = roles::confirmed_managers(self.context, &self.cluster).unwrap_or_default();
@@ -97,7 +93,7 @@ impl Drop for Keys<'_> {
         // After a restore, no machine has the keys until Kubernetes is started again.
         if is_last
             && directory.exists()
-            && self.has_nodes()
+            && has_nodes(self.context, &self.cluster)
             && let Err(error) = std::fs::remove_dir_all(directory.path())
         {
             eprintln!("warning: could not remove the keys in {}: {error}", directory.path().display());
@@ -127,11 +123,22 @@ pub(crate) fn follow_rotation(
 /// Reads a manager's Kubernetes installation. Returns `None` for a worker, or a machine that does not answer.
 fn read(machine: &Machine) -> Option<Installation> {
     let shell = ssh::shell(machine).ok()?;
-    // The file has one line. Take the last line of the output, because login scripts may print first.
-    let file =
-        |path| serde_json::from_str::<Value>(shell.root(&format!("cat {path}")).ok()?.lines().last()?).ok();
     Some(Installation {
-        settings: serde_json::from_value(file(SETTINGS)?.get("settings")?.clone()).ok()?,
-        secrets: serde_json::from_value(file(SECRETS)?).ok()?,
+        settings: settings_through(&shell)?,
+        secrets: serde_json::from_value(read_file(&shell, SECRETS)?).ok()?,
     })
+}
+
+/// Reads only a machine's Kubernetes settings. Returns `None` if the user is not an administrator.
+pub(super) fn settings(machine: &Machine) -> Option<Settings> {
+    settings_through(&ssh::shell(machine).ok()?)
+}
+
+fn settings_through(shell: &Shell) -> Option<Settings> {
+    serde_json::from_value(read_file(shell, SETTINGS)?.get("settings")?.clone()).ok()
+}
+
+fn read_file(shell: &Shell, path: &str) -> Option<Value> {
+    // The file has one line. Take the last line of the output, because login scripts may print first.
+    serde_json::from_str(shell.root(&format!("cat {path}")).ok()?.lines().last()?).ok()
 }

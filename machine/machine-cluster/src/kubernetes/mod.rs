@@ -74,6 +74,11 @@ pub fn cluster_of(machine: &Machine) -> Option<&MachineName> {
     if machine.place.dir.join(files::KUBERNETES).exists() { Some(cluster) } else { None }
 }
 
+/// Returns whether a manager runs Kubernetes, whichever workstation installed it.
+fn has_nodes(context: &Context, cluster: &MachineName) -> bool {
+    control_plane(context, cluster).unwrap_or_default().iter().any(|machine| cluster_of(machine).is_some())
+}
+
 /// Returns the machines that have finished joining and run a member of the cluster's kv. These machines also run
 /// Kubernetes' control plane.
 fn control_plane(context: &Context, cluster: &MachineName) -> Result<Vec<Machine>, Failure> {

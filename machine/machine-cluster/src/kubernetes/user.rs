@@ -2,6 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
+use kube_client::Client;
 use machine_control::context::Context;
 use machine_control::credential;
 use machine_control::failure::{self, Failure};
@@ -20,6 +21,17 @@ pub(super) fn is_logged_in(context: &Context, name: &MachineName) -> bool {
 /// Returns whether this storage path has logged in to the cluster, and a manager currently offers Kubernetes.
 pub fn has_kubernetes(context: &Context, name: &MachineName) -> bool {
     is_logged_in(context, name) && matches!(users::kubernetes_url(context, name), Ok(Some(_)))
+}
+
+/// Returns a client that reaches Kubernetes as kubectl does, with the rights of the user's role.
+pub(super) fn client(context: &Context, name: &MachineName) -> Result<Client, Failure> {
+    let url = users::kubernetes_url(context, name)?;
+    let url = url.ok_or_else(|| Failure::new(format!("no manager of cluster `{name}` serves Kubernetes")))?;
+    let [ca, cert, key] =
+        ["ca.pem", "cert.pem", "key.pem"].map(|file| context.store.cluster(name).join(file));
+    let client = Client::from_files(url.trim_end_matches(users::KUBERNETES_PATH), &ca, &cert, &key);
+    let client = client.map_err(|error| Failure::because("the keys of the cluster are unusable", &error))?;
+    Ok(client.with_prefix(users::KUBERNETES_PATH))
 }
 
 pub(super) fn select(context: &Context, name: &MachineName) -> Result<(), Failure> {

@@ -29,6 +29,8 @@ use crate::{cluster, joined, moved, roster};
 const REMOVED: &str = "removed-users.json";
 /// The path that reports whether a manager has Kubernetes. Only managers whose release supports users answer it.
 const HAS_KUBERNETES: &str = "/access/kubernetes";
+/// The path on a manager's port below which users reach Kubernetes.
+pub(crate) const KUBERNETES_PATH: &str = "/kubernetes";
 
 /// Returns the role of the user whose login is stored in a cluster's directory, or `None` if the directory has the
 /// cluster's own keys instead.
@@ -158,7 +160,7 @@ pub(crate) fn kubernetes_url(context: &Context, cluster: &MachineName) -> Result
     }
     let serving =
         kv.fleet_endpoints().find(|(name, _)| answers.contains(&((*name).clone(), Ok(Value::Bool(true)))));
-    Ok(serving.map(|(_, at)| format!("https://{at}/kubernetes")))
+    Ok(serving.map(|(_, at)| format!("https://{at}{KUBERNETES_PATH}")))
 }
 
 /// Renews a user's certificate if that is due. Failures are only logged, because the current certificate may still

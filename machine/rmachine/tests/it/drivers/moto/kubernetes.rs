@@ -67,6 +67,25 @@ fn machines_beyond_the_number_of_managers_become_workers() {
         "test \"$(kubectl get nodes -l node-role.kubernetes.io/control-plane -o name)\" = node/a",
     );
     cloud.ok("for node in b c; do on $node 'test ! -e /var/lib/kubernetes/private/secrets.json'; done");
+
+    // Users see Kubernetes' problems too, without getting its keys.
+    for role in ["admin", "read"] {
+        cloud.ok(&format!(
+            "rmachine -s {role} cluster login $(rmachine cluster user add k {role}-1 --role {role})"
+        ));
+    }
+    cloud.ok("kubectl run broken --image=none:1 --image-pull-policy=Never");
+    let section = |path: &str| {
+        let status = format!("! rmachine -s {path} status --cluster k --format json > status");
+        cloud.eventually(&format!("{status}; grep 'pod default/broken: ErrImageNeverPull' status"));
+        cloud.ok("cat status").parse::<serde_json::Value>().unwrap()["Kubernetes"].take()
+    };
+    let own = section(".rmachine");
+    assert_eq!(section("read")["Version"], own["Version"]);
+    cloud.eventually("rmachine -s admin ssh a true");
+    let administrators = section("admin");
+    assert!(["Version", "Network", "Encrypted"].iter().all(|key| administrators[key] == own[key]));
+    cloud.ok("test ! -e admin/clusters/k/kubernetes");
 }
 
 #[test]

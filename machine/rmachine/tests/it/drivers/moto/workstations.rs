@@ -148,6 +148,14 @@ fn every_administrator_has_the_creators_commands() {
     cloud.ok("rmachine -s reader cluster login $(rmachine cluster user add prod eve --role read)");
     cloud.eventually("rmachine ssh a true; rmachine ssh w true");
 
+    cloud.ok(&format!(
+        "rmachine ssh w '{IMPORT_BUSYBOX}; docker run -d --name web -p 80:80 box busybox sleep 900'"
+    ));
+    let closed = "`web` publishes 80/tcp, which the firewall closes";
+    cloud.eventually(&format!("rmachine status --cluster prod 2>&1 | grep '{closed}'"));
+    cloud.prints("HCLOUD_TOKEN= rmachine -s reader status --cluster prod", "the firewall is not checked");
+    cloud.ok("rmachine ssh w docker rm -f web");
+
     a_learner_is_a_problem_that_a_colleague_solves(&cloud, &create);
     only_destroy_destroys(&cloud);
 }
