@@ -54,9 +54,12 @@ fn overlay_warning(own: Ipv4Addr, members: &[Ipv4Addr]) -> Option<&'static str> 
 /// to it. Failures are printed as warnings.
 pub(crate) fn leave(context: &Context, machine: &Machine) {
     let Some(name) = &machine.record.host_options.cluster else { return };
-    if machine.driver.manages_firewall() {
-        set_peers(context, machine, &[]).unwrap_or_else(|failure| warn(&machine.record.name, &failure));
-    }
+    let close = |server: Machine| {
+        if server.driver.manages_firewall() { set_peers(context, &server, &[]) } else { Ok(()) }
+    };
+    load(context, &machine.record.name)
+        .and_then(close)
+        .unwrap_or_else(|failure| warn(&machine.record.name, &failure));
     update(context, name);
 }
 

@@ -7,6 +7,7 @@ use std::path::Path;
 use fleet_join::{Authority, CertificateRole, Holder, MemberRole, PkiError, SigningRequest};
 use machine_control::context::Context;
 use machine_control::failure::Failure;
+use machine_control::joined::Membership;
 use machine_control::keys::{read_pair, write_pair};
 use machine_control::machine::Machine;
 use machine_control::{certificate, engine, ssh};
@@ -20,7 +21,7 @@ use time::OffsetDateTime;
 use uuid::Uuid;
 
 use crate::users::{self, Role};
-use crate::{authority, cluster, daemons, quorum, roles};
+use crate::{authority, cluster, daemons, quorum, roles, roster};
 
 /// The path at which a running machine stores its new key until the key has a certificate.
 const NEXT_KEY: &str = "/var/lib/fleet/next-key.pem";
@@ -124,15 +125,18 @@ pub(crate) fn renew_client(dir: &Path) -> Result<(), Failure> {
 /// name. The list therefore omits wildcards, and also the address that QEMU's user network gives to every machine. The
 /// engine's certificate does not omit them.
 pub(crate) fn member_names(machine: &Machine, address: Ipv4Addr) -> Vec<String> {
-    let host_name = machine.record.name.host_name();
+    // A machine that another workstation created may have another name here.
+    let listed = roster::records::stored_entry(&machine.place.dir);
+    let host_name = listed.map_or_else(|| machine.record.name.host_name(), |entry| entry.name.host_name());
+    let origin = Membership::of(&machine.record).and_then(|member| member.origin).unwrap_or_default();
     let own = [host_name.as_str(), "localhost", "127.0.0.1", "::1", &address.to_string()];
-    let more = machine.record.host_options.auth_options.server_cert_sans.iter();
+    let more = machine.record.host_options.auth_options.server_cert_sans.iter().chain(&origin.names);
     let more = more.filter(|name| !name.contains('*')).cloned();
-    let mut names: Vec<String> = own.iter().map(|&name| name.to_owned()).chain(more).collect();
+    let mut names = Vec::from(own.map(str::to_owned));
     // The workstation may use another address than the members do.
-    for address in machine.driver.address().into_iter().chain(machine.driver.private_address()) {
-        if !names.contains(&address) {
-            names.push(address);
+    for name in more.chain(machine.driver.address()).chain(machine.driver.private_address()) {
+        if !names.contains(&name) {
+            names.push(name);
         }
     }
     names
@@ -274,7 +278,13 @@ fn is_valid(pair: &Pair, ca: &Pair, names: &[String], now: OffsetDateTime) -> bo
 
 /// Copies keys and settings to a running machine, and waits for its engine. With `force`, the machine gets a new engine
 /// certificate and, if it is in a cluster, a new member certificate.
+///
+/// A machine that another workstation created gets only a new member certificate, because this workstation reaches its
+/// engine with that certificate, and lacks the engine's settings.
 pub fn renew(context: &Context, machine: &mut Machine, force: bool) -> Result<(), Failure> {
+    if machine.is_created_elsewhere() {
+        return renew_member(context, machine);
+    }
     certificate::install(context, machine, force)?;
     if force {
         renew_member(context, machine)?;

@@ -8,15 +8,17 @@ use std::time::Duration;
 use machine_control::confirm::Answer;
 use machine_control::context::Context;
 use machine_control::failure::Failure;
+use machine_control::joined::Membership;
 use machine_control::machine::Machine;
 use machine_driver::Attachment;
 use machine_types::MachineName;
+use machine_workstation::socket;
 use uuid::Uuid;
 
 use crate::keys::MEMBER;
 use crate::kv::{Kv, eventually};
 use crate::membership::{Departure, plan_departures};
-use crate::{cluster, daemons, detached, firewall, join, kubernetes, roles};
+use crate::{cluster, daemons, detached, firewall, join, kubernetes, roles, roster};
 
 /// How long to wait for units to move away from a machine that leaves.
 const MOVE_LIMIT: Duration = Duration::from_secs(15);
@@ -30,13 +32,9 @@ pub fn leave(context: &Context, machines: &[MachineName], answer: Answer) -> Res
     let _keys = kubernetes::borrowed::keys_around(context, machines);
     let mut marks = BTreeSet::new();
     for name in machines {
-        let record = Machine::load(context, name)?.record;
-        if crate::joined::membership_of(context, name).is_some() {
-            return Err(Failure::new(format!(
-                "`{name}` joined by itself or from another workstation, and is reached only as a member of its cluster"
-            ))
-            .hint(format!("`rmachine rm {name}` removes it from the cluster")));
-        }
+        let machine = Machine::load(context, name)?;
+        check_can_stay_alone(&machine)?;
+        let record = machine.record;
         let own_marks = detached::marks(context, record.id)?;
         if record.host_options.cluster.is_none() && own_marks.is_empty() {
             return Err(Failure::new(format!("machine `{name}` is in no cluster")));
@@ -57,6 +55,21 @@ pub fn leave(context: &Context, machines: &[MachineName], answer: Answer) -> Res
     Ok(ExitCode::SUCCESS)
 }
 
+/// Fails if no workstation could manage the machine outside its cluster.
+fn check_can_stay_alone(machine: &Machine) -> Result<(), Failure> {
+    let name = &machine.record.name;
+    let Some(member) = Membership::of(&machine.record) else { return Ok(()) };
+    let is_disowned =
+        roster::records::stored_entry(&machine.place.dir).is_some_and(|entry| entry.is_disowned);
+    let reason = match member.origin {
+        None => "joined by itself",
+        Some(_) if is_disowned => "no longer accepts the keys of the workstation that created it",
+        Some(_) => return Ok(()),
+    };
+    Err(Failure::new(format!("`{name}` {reason}, and is reached only as a member of its cluster"))
+        .hint(format!("`rmachine rm {name}` removes it")))
+}
+
 fn leave_one(context: &Context, departure: &Departure, name: &MachineName) -> Result<(), Failure> {
     let _lock = context.lock(name)?;
     if departure.has_others()
@@ -65,7 +78,15 @@ fn leave_one(context: &Context, departure: &Departure, name: &MachineName) -> Re
         eprintln!("warning: what runs on `{name}` stops without moving first: {}", failure.message);
     }
     departure.depart(context, name)?;
-    daemons::stop(&detach(context, name)?);
+    let machine = detach(context, name)?;
+    daemons::stop(&machine);
+    if machine.is_created_elsewhere() {
+        socket::forget(context, name);
+        context.store.remove(name)?;
+        eprintln!(
+            "note: `{name}` keeps running, and only the workstation that created it lists it from now on"
+        );
+    }
     Ok(())
 }
 

@@ -10,7 +10,7 @@ use machine_types::State;
 
 use crate::address;
 use crate::failure::Failure;
-use crate::joined::Membership;
+use crate::joined::{Membership, provider};
 use crate::machine::Machine;
 use crate::ssh::output_as_root;
 
@@ -48,7 +48,7 @@ pub fn cause_and_remedy(machine: &Machine, state: State) -> Option<(String, Stri
 pub fn how_to_start(machine: &Machine) -> String {
     let name = &machine.record.name;
     let start = format!("start it with `rmachine start {name}`");
-    if address::stored(machine).is_none() {
+    if address::stored(machine).is_none() || provider::is_shared(machine) {
         return start;
     }
     let can_start = machine.kind.bare_metal().is_some() && !address::is_displaced(machine);
@@ -59,6 +59,9 @@ pub fn how_to_start(machine: &Machine) -> String {
 /// Returns advice for a stopped machine that `rmachine start` alone may not bring back, because rmachine does not
 /// control its power or cannot look up its address.
 pub fn start_by_hand(machine: &Machine) -> Option<String> {
+    if provider::is_shared(machine) {
+        return None;
+    }
     if address::stored(machine).is_some() {
         return Some(how_to_start(machine));
     }

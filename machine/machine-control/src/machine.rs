@@ -12,6 +12,7 @@ use uuid::Uuid;
 use crate::background::{self, Shield};
 use crate::context::Context;
 use crate::failure::{self, Failure};
+use crate::joined::Membership;
 use crate::progress::Printer;
 use crate::{address, diagnosis, drivers};
 
@@ -55,6 +56,11 @@ impl Machine {
         let place = directory(store, &record.name, record.id);
         let driver = kind.load(&place, record.driver.clone())?;
         Ok(Self { record, kind, driver, place })
+    }
+
+    /// Returns whether another workstation created the machine, which this one knows from its cluster's list.
+    pub fn is_created_elsewhere(&self) -> bool {
+        Membership::of(&self.record).is_some_and(|member| member.origin.is_some())
     }
 
     /// Returns how other machines reach this machine, if it runs on this workstation.

@@ -28,7 +28,7 @@ pub(super) struct List {
 /// The information that other workstations need about a machine. Workers can read it, so it contains no secrets.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Entry {
-    pub(super) name: MachineName,
+    pub(crate) name: MachineName,
     /// The id in the machine's certificate.
     pub(super) id: String,
     pub(super) member: Member,
@@ -40,7 +40,7 @@ pub(crate) struct Entry {
     /// rotation must replace that key.
     pub(crate) is_host_key_copied: bool,
     /// Whether another workstation has rotated the machine's keys, so that the creator's keys no longer work.
-    pub(super) is_disowned: bool,
+    pub(crate) is_disowned: bool,
     /// Public files of the machine's directory, by name.
     pub(super) files: BTreeMap<String, String>,
 }

@@ -70,7 +70,7 @@ pub(crate) fn describe(machine: &Machine, member: &Member) -> Option<Entry> {
     };
     match Membership::of(&machine.record) {
         Some(own) if own.origin.is_none() => return Some(Entry { id: own.id, ..entry }),
-        Some(_) => entry = Entry { member: entry.member, ..stored_entry(directory)? },
+        Some(own) => entry = Entry { member: entry.member, origin: own.origin, ..stored_entry(directory)? },
         None => {
             entry.origin = Some(origin(machine, member));
             entry.login_key = public_login_key(directory);
@@ -88,6 +88,8 @@ fn origin(machine: &Machine, member: &Member) -> Origin {
     let mut origin = Origin::default();
     origin.driver.clone_from(&machine.record.driver_name);
     origin.server = provider::shared_data(machine);
+    origin.names.clone_from(&machine.record.host_options.auth_options.server_cert_sans);
+    origin.names.extend(machine.driver.private_address());
     origin.ssh_user = machine.driver.login_user().to_owned();
     let Some(ssh) = machine.driver.ssh() else { return origin };
     origin.ssh_user = ssh.user;
@@ -123,7 +125,7 @@ fn shared_files(directory: &Path) -> BTreeMap<String, String> {
         .collect()
 }
 
-pub(super) fn stored_entry(directory: &Path) -> Option<Entry> {
+pub(crate) fn stored_entry(directory: &Path) -> Option<Entry> {
     serde_json::from_slice(&std::fs::read(directory.join(ENTRY)).ok()?).ok()
 }
 

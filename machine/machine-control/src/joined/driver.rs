@@ -1,4 +1,5 @@
-//! The drivers `pxe` and `joined`, which differ only in name. They create nothing, and control no power supply.
+//! The drivers `pxe` and `joined`, which differ only in name. They create nothing. They control the power only of a
+//! cloud server that another workstation created, through its provider.
 
 use std::thread;
 use std::time::{Duration, Instant};
@@ -14,7 +15,7 @@ use serde_json::{Value, json};
 use tokio::time::timeout;
 
 use super::link::{Link, LinkError};
-use super::{JOINED, PXE, relay};
+use super::{JOINED, PXE, provider, relay};
 use crate::failure::{Failure, chain};
 use crate::machine::Machine;
 use crate::{ssh, tasks};
@@ -89,10 +90,9 @@ impl Driver for Joined {
     }
 
     fn start(&mut self, session: &Session<'_>) -> Result<(), DriverError> {
-        match self.state(session.place, CALL_TIMEOUT)? {
-            State::Stopped => Err(self.has_no_power_control("start")),
-            _ => Ok(()),
-        }
+        let is_running = self.state(session.place, CALL_TIMEOUT)? != State::Stopped
+            && provider::state(&self.machine()?, CALL_TIMEOUT).is_none_or(|state| state == State::Running);
+        if is_running { Ok(()) } else { self.at_provider("start", |server| server.start(session)) }
     }
 
     fn wait_ready(&mut self, session: &Session<'_>) -> Result<(), DriverError> {
@@ -111,8 +111,8 @@ impl Driver for Joined {
         })
     }
 
-    fn kill(&mut self, _session: &Session<'_>) -> Result<(), DriverError> {
-        Err(self.has_no_power_control("kill"))
+    fn kill(&mut self, session: &Session<'_>) -> Result<(), DriverError> {
+        self.at_provider("kill", |server| server.kill(session))
     }
 
     fn restart(&mut self, session: &Session<'_>) -> Result<(), DriverError> {
@@ -243,12 +243,36 @@ impl Joined {
         Ok(machine_store::write_atomic(&self.place.dir.join(ARCHITECTURE), architecture.as_bytes(), 0o600)?)
     }
 
-    fn shell(&self) -> Result<Shell, DriverError> {
-        let log_in = || {
+    fn machine(&self) -> Result<Machine, DriverError> {
+        let load = || {
             let store = Store::at(&self.place.store)?;
-            ssh::shell(&Machine::in_store(&store, store.load(&self.place.name)?)?)
+            Machine::in_store(&store, store.load(&self.place.name)?)
         };
-        log_in().map_err(from_failure)
+        load().map_err(from_failure)
+    }
+
+    fn shell(&self) -> Result<Shell, DriverError> {
+        ssh::shell(&self.machine()?).map_err(from_failure)
+    }
+
+    /// Calls the driver that created the machine, with this workstation's credentials. Then notes the server's address,
+    /// which a provider may change at each start.
+    fn at_provider(
+        &mut self,
+        verb: &str,
+        call: impl FnOnce(&mut dyn Driver) -> Result<(), DriverError>,
+    ) -> Result<(), DriverError> {
+        let mut server = provider::view(self.machine()?).map_err(from_failure)?;
+        if server.record.driver_name == self.name {
+            return Err(self.has_no_power_control(verb));
+        }
+        call(server.driver.as_mut())?;
+        let member = &mut self.link.member;
+        if let Some(origin) = &mut member.origin {
+            origin.host = server.driver.address().filter(|host| *host != member.address.to_string());
+            origin.server = Some(server.driver.data());
+        }
+        Ok(())
     }
 
     fn wait(

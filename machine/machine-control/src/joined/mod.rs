@@ -66,6 +66,9 @@ pub struct Origin {
     pub ssh_port: Option<u16>,
     /// The cloud driver's data about the server; see [`provider::shared_data`].
     pub server: Option<serde_json::Value>,
+    /// The further names that the machine's certificate must have: those of `--tls-san`, and its private address.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub names: Vec<String>,
 }
 
 impl Origin {

@@ -1,9 +1,13 @@
-//! Lets a workstation remove a cloud server that another workstation created, and change that server's firewall.
+//! Lets a workstation start, kill and remove a cloud server that another workstation created, and change that server's
+//! firewall.
 //!
 //! The driver's data is shared through the cluster, but the provider's credentials are this workstation's own. A
 //! manager could tamper with the shared data, so that data is not allowed to decide where the credentials are sent.
 
-use machine_types::Record;
+use std::time::Duration;
+
+use machine_store::Store;
+use machine_types::{Record, State};
 use serde_json::Value;
 use uuid::Uuid;
 
@@ -72,6 +76,24 @@ pub fn view(machine: Machine) -> Result<Machine, Failure> {
         driver,
         machine.place,
     ))
+}
+
+/// Returns whether the machine is a cloud server that another workstation created, so that [`view`] has its driver.
+pub fn is_shared(machine: &Machine) -> bool {
+    Membership::of(&machine.record).and_then(|member| member.origin?.server).is_some()
+}
+
+/// Asks the provider for the state of a cloud server that another workstation created. Only the provider can tell a
+/// server that hangs from one that is off, whose address may be another customer's by now.
+///
+/// Returns `None` for any other machine, and if the provider cannot be asked.
+pub fn state(machine: &Machine, limit: Duration) -> Option<State> {
+    if !is_shared(machine) {
+        return None;
+    }
+    let query =
+        || view(Machine::in_store(&Store::at(&machine.place.store)?, machine.record.clone())?)?.state(limit);
+    query().inspect_err(|failure| tracing::debug!(why = failure.message, "the provider was not asked")).ok()
 }
 
 /// Returns the first setting in `data` that would send requests to an untrusted endpoint, or `None` if `data` is safe.

@@ -60,13 +60,17 @@ pub(crate) fn provision(context: &Context, args: &Many) -> Result<ExitCode, Fail
         let has_moved = address::has_moved(&machine);
         renew(context, &mut machine, has_moved)?;
         firewall::update_around(context, &machine);
-        Printer::new(name).step("is provisioned");
+        Printer::new(name).step(if machine.is_created_elsewhere() {
+            "has a new cluster certificate; its engine keeps the settings of the workstation that created it"
+        } else {
+            "is provisioned"
+        });
         Ok(())
     })
 }
 
 fn must_run(machine: &Machine) -> Result<(), Failure> {
-    if machine.driver.has_own_engine() {
+    if machine.driver.has_own_engine() && !machine.is_created_elsewhere() {
         return Err(Failure::compat("hosts without a driver cannot be provisioned"));
     }
     match machine.state(Duration::from_secs(10))? {

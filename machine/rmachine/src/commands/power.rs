@@ -5,10 +5,11 @@ use std::time::Duration;
 
 use clap::Args;
 use machine_cluster::quorum::{confirm_stop, in_turns};
-use machine_cluster::{moved, switch};
+use machine_cluster::{moved, roster, switch};
 use machine_control::confirm::Answer;
 use machine_control::context::Context;
 use machine_control::failure::{self, Failure};
+use machine_control::joined::provider;
 use machine_control::machine::{Machine, READY_LIMIT, all_known, locked};
 use machine_control::progress::{Printer, Silent};
 use machine_control::tasks::each;
@@ -75,7 +76,8 @@ pub(crate) fn start_all(
             return Err(Failure::new(format!("another member has the address of `{name}`"))
                 .hint(diagnosis::how_to_start(&machine)));
         }
-        if machine.state(STATE_LIMIT)? == State::Running {
+        let old_address = machine.driver.address();
+        if runs(&machine)? {
             // The local socket may be gone, because a machine at a provider keeps running while the workstation
             // restarts.
             failure::warn(socket::ensure(context, &machine));
@@ -99,10 +101,20 @@ pub(crate) fn start_all(
         }
         printer.step("starting");
         bring_up(context, &mut machine, &printer, limit)?;
+        if provider::is_shared(&machine) && machine.driver.address() != old_address {
+            moved::certify(context, &mut machine)?;
+            machine.record.host_options.cluster.iter().for_each(|cluster| roster::sync(context, cluster));
+        }
         printer.step("started");
         note_new_url(&machine, url.as_deref());
         Ok(())
     })
+}
+
+/// Returns whether a machine runs, at the address that this workstation has for it.
+pub(crate) fn runs(machine: &Machine) -> Result<bool, Failure> {
+    Ok(machine.state(STATE_LIMIT)? == State::Running
+        && provider::state(machine, STATE_LIMIT).is_none_or(|state| state == State::Running))
 }
 
 pub(crate) fn is_cut_off(context: &Context, name: &MachineName) -> bool {
@@ -171,7 +183,13 @@ pub(crate) fn kill(context: &Context, args: &Stop) -> Result<ExitCode, Failure> 
     confirm_stop(context, &names, args.force.answer(), "kill")?;
     each(&names, |name| {
         let (mut machine, _lock) = locked(context, name)?;
-        if machine.state(KILL_LIMIT)? == State::Stopped {
+        // A server that hangs looks stopped to all but its provider.
+        let state = if provider::is_shared(&machine) {
+            provider::state(&machine, STATE_LIMIT)
+        } else {
+            Some(machine.state(KILL_LIMIT)?)
+        };
+        if state == Some(State::Stopped) {
             return Err(already(name, "stopped"));
         }
         let printer = Printer::new(name);

@@ -308,12 +308,11 @@ fn remove_resources(context: &Context, name: &MachineName, erase: bool) -> Resul
     }
     // A host that outlives its record must not keep the cluster's keys.
     let lives_on = machine.kind.info().scope == Scope::Daemons || machine.kind.bare_metal().is_some();
-    let is_created_elsewhere = Membership::of(&machine.record).is_some_and(|member| member.origin.is_some());
-    if lives_on && (is_created_elsewhere || dir.join(MEMBER[0]).exists()) {
+    if lives_on && (machine.is_created_elsewhere() || dir.join(MEMBER[0]).exists()) {
         kubernetes::departure::uninstall(&machine);
         daemons::stop(&machine);
     }
-    if is_created_elsewhere {
+    if machine.is_created_elsewhere() {
         machine.check_removal()?;
     }
     machine.remove_resources(context.cancel())

@@ -10,6 +10,7 @@ use machine_cluster::kv::{Kv, eventually};
 use machine_cluster::{cluster, joined, moved, quorum, roster};
 use machine_control::context::Context;
 use machine_control::failure::Failure;
+use machine_control::joined::provider;
 use machine_control::machine::Machine;
 use machine_control::tasks::each;
 use machine_core::cluster::Cluster;
@@ -205,7 +206,7 @@ fn state(context: &Context, record: &Cluster, name: &MachineName) -> Result<Stat
         return Ok(State::Unfinished);
     }
     let Some(member) = member else { return Ok(State::Departed) };
-    let can_start = machine.kind.info().scope == Scope::Machine;
+    let can_start = machine.kind.info().scope == Scope::Machine || provider::is_shared(&machine);
     Ok(match machine.state(STATE_TIMEOUT) {
         Ok(Power::Running) if power::lost_its_switch(context, &machine) => State::Stopped,
         Ok(Power::Running) if member.complete || member.worker => State::Running,

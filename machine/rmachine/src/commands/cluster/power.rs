@@ -10,7 +10,7 @@ use machine_control::failure::Failure;
 use machine_control::machine::{Machine, READY_LIMIT};
 use machine_types::{MachineName, State};
 
-use crate::commands::power::{is_cut_off, start_all, stop_all};
+use crate::commands::power::{is_cut_off, runs, start_all, stop_all};
 
 const STATE_LIMIT: Duration = Duration::from_secs(10);
 
@@ -26,10 +26,7 @@ pub(super) struct Start {
 
 pub(super) fn start(context: &Context, args: &Start) -> Result<ExitCode, Failure> {
     scaled_timeout::set(Duration::from_secs(args.timeout));
-    let off = |machine: &Machine| {
-        let state = machine.state(STATE_LIMIT)?;
-        Ok(state != State::Running || is_cut_off(context, &machine.record.name))
-    };
+    let off = |machine: &Machine| Ok(!runs(machine)? || is_cut_off(context, &machine.record.name));
     let names = select_machines(context, &args.name, off)?;
     if names.is_empty() {
         eprintln!("all machines of cluster `{}` run", args.name);

@@ -186,6 +186,9 @@ fn a_job_applies_the_file_with_nothing_but_its_token() {
     next_job();
     assert_eq!(apply(&cloud, "--prune", ""), "Cluster prod matches git/cluster.yaml.");
 
+    cloud.ok("rmachine kill w");
+    apply(&cloud, "", "start w");
+
     std::fs::write(cloud.path("home/git/compose.yaml"), COMPOSE).unwrap();
     cloud
         .ok("cd git; echo first > password; printf '[Service]\\nExecStart=/bin/sleep 900\\n' > main.service");

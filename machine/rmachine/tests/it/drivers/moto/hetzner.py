@@ -47,6 +47,9 @@ def apply_firewalls(server: Any) -> None:
             match = f"{rule['protocol']} dport {rule['port']}" if "port" in rule else f"ip protocol {rule['protocol']}"
             rules += [f"ip saddr {source} {match} accept" for source in rule["source_ips"] if "." in source]
     hook = f"type filter hook prerouting priority -110; policy {'drop' if server['firewalls'] else 'accept'};"
+    if server["status"] == "off":
+        # The host keeps running, but nothing reaches it.
+        rules = ["iifname lo accept", "drop"]
     load_rules(f"host{server['id']}", f"chain ingress_rules {{ {hook} {'; '.join(rules)}; }}")
 
 
@@ -70,6 +73,8 @@ def respond(method: str, path: list[str], query: dict[str, str], body: Any) -> A
                 boot(body)
         case "POST", [number, "actions", "set_rules"]:
             items[int(number)].update(body)
+        case "POST", [number, "actions", "poweron" | "poweroff" as action]:
+            items[int(number)]["status"] = "running" if action == "poweron" else "off"
         case "DELETE", [number]:
             del items[int(number)]
             if kind == "server":

@@ -132,6 +132,9 @@ fn a_second_workstation_replaces_upgrades_restores_and_rotates_without_the_first
     // The first workstation turns up again.
     cloud.ok("rmachine -s stolen cluster login -f $(rmachine cluster user add prod ann --role admin)");
     cloud.eventually("rmachine -s stolen ssh a true; rmachine -s stolen version a");
+    cloud.ok("rmachine -s stolen kill -f a; rmachine -s stolen start a");
+    cloud.eventually("rmachine status --cluster prod");
+    cloud.prints("! rmachine -s stolen cluster leave -f a", "no longer accepts the keys");
     cloud.prints("! rmachine -s stolen cluster rm -f prod", "`rmachine cluster logout prod`");
     cloud.prints("rmachine -s stolen cluster rm prod", "logged out");
     assert_eq!(cloud.ok("ls stolen/clusters/prod"), "former-cas");
@@ -143,7 +146,9 @@ fn a_second_workstation_replaces_upgrades_restores_and_rotates_without_the_first
 fn every_administrator_has_the_creators_commands() {
     let Some(cloud) = Cloud::start_with("hetzner.py") else { return };
     let create = create_at_hetzner(&cloud);
-    cloud.ok(&format!("rmachine -s first {create} --hetzner-cluster-network --managers 1 a w"));
+    cloud.ok(&format!(
+        "rmachine -s first {create} --hetzner-cluster-network --tls-san prod.example --managers 1 a w"
+    ));
     cloud.ok("rmachine cluster login $(rmachine -s first cluster user add prod ops --role admin)");
     cloud.ok("rmachine -s reader cluster login $(rmachine cluster user add prod eve --role read)");
     cloud.eventually("rmachine ssh a true; rmachine ssh w true");
@@ -157,7 +162,43 @@ fn every_administrator_has_the_creators_commands() {
     cloud.ok("rmachine ssh w docker rm -f web");
 
     a_learner_is_a_problem_that_a_colleague_solves(&cloud, &create);
+    a_colleague_controls_the_machines(&cloud);
     only_destroy_destroys(&cloud);
+}
+
+fn a_colleague_controls_the_machines(cloud: &Cloud) {
+    cloud.prints("! HCLOUD_TOKEN= rmachine kill w", "token");
+    cloud.ok("rmachine kill w");
+    assert_eq!(cloud.ok("rmachine -s first status w"), "Stopped");
+    for path in ["first", ".rmachine"] {
+        cloud.prints(
+            &format!("! rmachine -s {path} status --cluster prod"),
+            "`w` is stopped: `rmachine start w`",
+        );
+    }
+    cloud.ok("rmachine cluster start prod");
+    assert_eq!(cloud.ok("rmachine -s first status w"), "Running");
+
+    let certificate = "rmachine ssh a sudo cat /var/lib/fleet/tls/cert.pem";
+    let read = || {
+        machine_pki::Certificate::read(
+            &cloud.ok(certificate),
+            &cloud.ok("cat .rmachine/clusters/prod/ca.pem"),
+        )
+    };
+    let names = || std::collections::BTreeSet::from_iter(read().unwrap().names);
+    let before = cloud.ok(certificate);
+    let former_names = names();
+    cloud.ok("rmachine regenerate-certs -f a; rmachine provision w");
+    assert_ne!(cloud.ok(certificate), before);
+    assert_eq!(names(), former_names);
+    assert!(former_names.contains("prod.example"));
+    cloud.eventually("rmachine status --cluster prod; rmachine -s first status --cluster prod");
+
+    cloud.ok("rmachine cluster leave -f x");
+    lists(cloud, ".rmachine", "a w");
+    cloud.prints("rmachine -s first status --cluster prod", "`x` was removed from cluster `prod`");
+    cloud.ok("rmachine -s first ssh x sudo test ! -e /var/lib/fleet/tls; rmachine -s first rm -y x");
 }
 
 /// Kills `create` between the start of a manager's store and its promotion.
@@ -296,6 +337,37 @@ fn a_login_at_another_address_shares_the_firewall_and_restores_a_lost_cluster() 
     cloud
         .eventually("rmachine ssh b 'docker exec $(docker ps -q) busybox grep sesame /run/secrets/password'");
     cloud.eventually("rmachine status --cluster prod");
+}
+
+#[test]
+#[ignore = "needs root and moto: `cargo xtask test` provides for it"]
+fn a_colleague_starts_a_server_at_a_new_address() {
+    let Some(cloud) = Cloud::start() else { return };
+    cloud.ok(&format!(
+        "rmachine -s first create -d amazonec2 --amazonec2-ami {} --engine-opt cgroup-parent={} --cluster prod \
+         --cluster-address private a b",
+        cloud.image(),
+        cloud.cgroup()
+    ));
+    cloud.ok("rmachine cluster login $(rmachine -s first cluster user add prod ops --role admin)");
+    cloud.ok("rmachine -s reader cluster login $(rmachine cluster user add prod eve --role read)");
+    cloud.eventually("rmachine ssh a true; rmachine ssh b true");
+    let before = cloud.ok("rmachine ip b");
+    cloud.ok("rmachine kill -f b; rmachine start b");
+    assert_ne!(cloud.ok("rmachine ip b"), before);
+    cloud.eventually("rmachine status --cluster prod");
+
+    // The provider restarts the server.
+    let id = cloud.ok("rmachine -s first inspect -f {{.Driver.ProviderId}} b");
+    for action in ["Stop", "Start"] {
+        cloud.ec2(&format!("{action}Instances&InstanceId.1={id}"), "name");
+    }
+    let after = cloud.ec2(&format!("DescribeInstances&InstanceId.1={id}"), "ipAddress").remove(0);
+    cloud.ok("rmachine start b");
+    for path in [".rmachine", "reader", "first"] {
+        cloud.eventually(&format!("rmachine -s {path} status --cluster prod"));
+        assert_eq!(cloud.ok(&format!("rmachine -s {path} ip b")), after);
+    }
 }
 
 #[test]
