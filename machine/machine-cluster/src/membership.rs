@@ -111,13 +111,32 @@ pub struct Departure {
     silently: bool,
 }
 
-/// Finds out which clusters these machines leave, and asks for confirmation if the remaining machines would lose the
-/// majority. Changes nothing.
+/// Finds out which clusters these machines leave. Fails if the remaining machines would lose the majority, and asks for
+/// confirmation if it is lost already. Changes nothing.
 pub fn plan_departures(
     context: &Context,
     clusters: Vec<Cluster>,
     names: &[MachineName],
     answer: Answer,
+) -> Result<Vec<Departure>, Failure> {
+    plan(context, clusters, names, answer, false)
+}
+
+/// Plans as [`plan_departures`] does, for machines that are deleted even if their cluster loses its majority.
+pub fn plan_forced_departures(
+    context: &Context,
+    clusters: Vec<Cluster>,
+    names: &[MachineName],
+) -> Result<Vec<Departure>, Failure> {
+    plan(context, clusters, names, Answer::Yes, true)
+}
+
+fn plan(
+    context: &Context,
+    clusters: Vec<Cluster>,
+    names: &[MachineName],
+    answer: Answer,
+    force: bool,
 ) -> Result<Vec<Departure>, Failure> {
     let mut departures = Vec::new();
     for record in clusters {
@@ -152,11 +171,17 @@ pub fn plan_departures(
             let words: Vec<&str> = leaving.iter().map(MachineName::as_str).collect();
             let words = words.join(" ");
             let refusal = if quorum.has_majority() {
+                let down = quorum.silent().into_iter().filter(|name| !leaving.contains(name));
+                let remedy = match Vec::from_iter(down.map(MachineName::as_str)).join(" ") {
+                    down if down.is_empty() => {
+                        format!("first solve the problems of `rmachine status --cluster {}`", record.name)
+                    }
+                    down => {
+                        format!("first run `rmachine start {down}`, or if that is lost, `rmachine rm {down}`")
+                    }
+                };
                 Failure::new(format!("without {words} the kv of cluster `{}` has no majority", record.name)).hint(
-                    format!(
-                        "start the others first with `rmachine cluster start {}`, or `rmachine rm -f {words}`",
-                        record.name
-                    ),
+                    format!("{remedy}; after `rmachine rm -f {words}`, the cluster needs `rmachine cluster recover`"),
                 )
             } else {
                 Failure::new(format!("{quorum}: {words} cannot leave it")).hint(format!(
@@ -164,6 +189,10 @@ pub fn plan_departures(
                     moved::advice(context, &quorum)
                 ))
             };
+            if quorum.has_majority() && !force {
+                // A confirmation would not help, because the store refuses such a removal.
+                return Err(refusal);
+            }
             confirm::or_refuse(answer, refusal)?;
         }
         departures.push(Departure {

@@ -5,7 +5,7 @@ use std::sync::{Mutex, PoisonError};
 
 use clap::Args;
 use machine_cluster::keys::MEMBER;
-use machine_cluster::membership::{Departure, plan_departures};
+use machine_cluster::membership::{Departure, plan_departures, plan_forced_departures};
 use machine_cluster::{cluster, daemons, firewall, kubernetes, switch, turn};
 use machine_control::confirm::{Answer, ask};
 use machine_control::context::Context;
@@ -67,8 +67,8 @@ pub(crate) fn remove_all(context: &Context, names: &[MachineName]) -> Result<Vec
     Removal::check(context, &words, true, Answer::Yes)?.perform(context)
 }
 
-/// Removes a machine whose removal the user has already confirmed. If the removal would leave the cluster without a
-/// majority, this function asks again, or fails if there is no terminal. `rm -y` only warns in that case.
+/// Removes a machine whose removal the user has already confirmed. If the cluster has no majority, this function asks
+/// again, or fails if there is no terminal. `rm -y` only warns in that case.
 pub(super) fn remove_confirmed(context: &Context, name: &MachineName) -> Result<ExitCode, Failure> {
     Removal::check(context, &[name.to_string()], false, Answer::Open)?
         .perform(context)
@@ -96,7 +96,12 @@ impl Removal {
                 Err(failure) => errors.push(failure),
             }
         }
-        let departures = plan_departures(context, clusters(context, force)?, &machines, answer)?;
+        let clusters = clusters(context, force)?;
+        let departures = if force {
+            plan_forced_departures(context, clusters, &machines)?
+        } else {
+            plan_departures(context, clusters, &machines, answer)?
+        };
         Ok(Self { machines, departures, errors, force, erase: false })
     }
 

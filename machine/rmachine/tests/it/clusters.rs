@@ -288,7 +288,9 @@ fn a_majority_is_not_taken_away_without_a_yes() {
     for action in ["stop", "restart", "kill"] {
         demo.refused(&[action, "a"], &["has no majority", &format!("`rmachine {action} -f a`")]);
     }
-    demo.refused(&["rm", "a"], &["has no majority", "`rmachine rm -f a`"]);
+    for words in [&["rm", "a"][..], &["rm", "-y", "a"], &["cluster", "leave", "-y", "a"]] {
+        demo.refused(words, &["has no majority", "`rmachine rm c`", "`rmachine rm -f a`"]);
+    }
     demo.refused(&["cluster", "recover", "demo", "--from", "a"], &["nothing to recover"]);
     // `c` does not serve, so it may be removed. After that, `a` may be removed as well.
     demo.here.ok(&["rm", "-y", "a", "c"]);
