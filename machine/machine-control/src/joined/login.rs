@@ -71,18 +71,29 @@ pub(crate) fn prepare(
         Session::connect(&attempt).await?.close().await;
         Ok(())
     };
-    match block_on(log_in)? {
+    let is_denied = match block_on(log_in)? {
         Ok(()) => return Ok(()),
-        Err(SshError::HostKey(_) | SshError::Denied { .. }) => {}
+        Err(SshError::HostKey(_)) => false,
+        Err(SshError::Denied { .. }) => true,
         Err(error) => return Err(ssh_failure(&error)),
-    }
+    };
     let engine = Link { store: machine.place.store.clone(), member }.client(CALL_TIMEOUT);
     let new_key = if is_users_key { "" } else { login_key.trim() };
     let command = ["chroot", "/host", "sh", "-ec", SCRIPT, "sh", new_key, &target.user];
     let unconfirmed = |reason: String| {
-        Failure::new(format!("could not confirm the ssh host key of `{name}` by its cluster certificate: {reason}"))
-            .hint("its fleetd and its engine must run; if it has just booted, try again, or else look at its console")
-            .code(255)
+        let failure = if is_denied && is_users_key {
+            Failure::new(format!(
+                "`{name}` accepts neither your ssh key nor your cluster certificate: {reason}"
+            ))
+            .hint(
+                "if your user has expired or was removed, ask an administrator for a new token, and run \
+                 `rmachine cluster login`",
+            )
+        } else {
+            Failure::new(format!("could not confirm the ssh host key of `{name}` by its cluster certificate: {reason}"))
+                .hint("its fleetd and its engine must run; if it has just booted, try again, or else look at its console")
+        };
+        failure.code(255)
     };
     let output = block_on(run_on_host(&engine, &command))?.map_err(|error| unconfirmed(chain(&error)))?;
     let key = HostKey::from_public(output.lines().next_back().unwrap_or_default())

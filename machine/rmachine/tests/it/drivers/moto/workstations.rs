@@ -163,6 +163,13 @@ fn every_administrator_has_the_creators_commands() {
 
     a_learner_is_a_problem_that_a_colleague_solves(&cloud, &create);
     a_colleague_controls_the_machines(&cloud);
+
+    cloud.ok("rmachine -s former cluster login $(rmachine cluster user add prod kim --role admin)");
+    cloud.eventually("rmachine -s former ssh a true");
+    cloud.ok("rmachine cluster user rm prod kim");
+    cloud.eventually("rmachine -s former ssh a true 2>&1 | grep 'ask an administrator for a new token'");
+    cloud.eventually("rmachine ssh a true");
+
     only_destroy_destroys(&cloud);
 }
 
