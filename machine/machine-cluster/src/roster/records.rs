@@ -88,6 +88,9 @@ fn origin(machine: &Machine, member: &Member) -> Origin {
     let mut origin = Origin::default();
     origin.driver.clone_from(&machine.record.driver_name);
     origin.server = provider::shared_data(machine);
+    if machine.kind.bare_metal().is_some() && machine.record.driver["Controller"].is_null() {
+        origin.wake_mac = machine.record.driver["MACAddress"].as_str().map(str::to_owned);
+    }
     origin.names.clone_from(&machine.record.host_options.auth_options.server_cert_sans);
     origin.names.extend(machine.driver.private_address());
     origin.ssh_user = machine.driver.login_user().to_owned();

@@ -1,5 +1,5 @@
-//! The drivers `pxe` and `joined`, which differ only in name. They create nothing. They control the power only of a
-//! cloud server that another workstation created, through its provider.
+//! The drivers `pxe` and `joined`, which differ only in name. They create nothing. To control the power of a machine
+//! that another workstation created, they call the driver that created it, if that needs none of the creator's secrets.
 
 use std::thread;
 use std::time::{Duration, Instant};
@@ -18,7 +18,7 @@ use super::link::{Link, LinkError};
 use super::{JOINED, PXE, provider, relay};
 use crate::failure::{Failure, chain};
 use crate::machine::Machine;
-use crate::{ssh, tasks};
+use crate::{drivers, ssh, tasks};
 
 pub(crate) const KINDS: [&dyn DriverKind; 2] = [&Kind { name: PXE }, &Kind { name: JOINED }];
 
@@ -92,7 +92,13 @@ impl Driver for Joined {
     fn start(&mut self, session: &Session<'_>) -> Result<(), DriverError> {
         let is_running = self.state(session.place, CALL_TIMEOUT)? != State::Stopped
             && provider::state(&self.machine()?, CALL_TIMEOUT).is_none_or(|state| state == State::Running);
-        if is_running { Ok(()) } else { self.at_provider("start", |server| server.start(session)) }
+        if is_running {
+            return Ok(());
+        }
+        match self.link.member.origin.as_ref().and_then(|origin| origin.wake_mac.as_deref()) {
+            Some(mac) => self.wake(session, mac),
+            None => self.at_provider("start", |server| server.start(session)),
+        }
     }
 
     fn wait_ready(&mut self, session: &Session<'_>) -> Result<(), DriverError> {
@@ -253,6 +259,27 @@ impl Joined {
 
     fn shell(&self) -> Result<Shell, DriverError> {
         ssh::shell(&self.machine()?).map_err(from_failure)
+    }
+
+    /// Starts a real computer by Wake-on-LAN, and waits until it answers.
+    fn wake(&self, session: &Session<'_>, mac: &str) -> Result<(), DriverError> {
+        let data = json!({ "MACAddress": mac, "IPAddress": self.link.member.host() });
+        let metal = drivers::find("metal").map_err(from_failure)?;
+        let send = || metal.load(&self.place, data.clone())?.start(session);
+        send()?;
+        let answers = || {
+            if self.state(session.place, CALL_TIMEOUT)? == State::Running {
+                return Ok(());
+            }
+            // Repeat the packet, because a computer that was still shutting down has missed it.
+            send()?;
+            Err(DriverError::failed("nothing answers at its address"))
+        };
+        self.wait(session, session.ready_limit.max(RESTART_TIMEOUT), "start", answers).map_err(|error| {
+            error.hint(
+                "if it is off, press its power button; if it runs at a new address, `rmachine ls` finds it",
+            )
+        })
     }
 
     /// Calls the driver that created the machine, with this workstation's credentials. Then notes the server's address,

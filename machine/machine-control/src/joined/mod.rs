@@ -69,6 +69,9 @@ pub struct Origin {
     /// The further names that the machine's certificate must have: those of `--tls-san`, and its private address.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub names: Vec<String>,
+    /// The MAC address at which Wake-on-LAN starts a real computer that has no management controller.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub wake_mac: Option<String>,
 }
 
 impl Origin {

@@ -294,11 +294,35 @@ fn adopted_hosts_outlive_a_destroyed_cluster_without_its_keys() {
     }
     cloud.ok("rmachine cluster login $(rmachine -s first cluster user add prod ops --role admin)");
     cloud.eventually("rmachine ssh a true; rmachine ssh v true; rmachine ssh w true");
+    a_colleague_wakes_a_computer(&cloud);
     cloud.ok("rmachine rm -y v");
     cloud.prints("echo y | rmachine cluster rm --destroy prod", "w keeps running with its data");
     for (name, _) in hosts {
         cloud.ok(&format!("rmachine -s first ssh {name} sudo test ! -e /var/lib/fleet/tls"));
     }
+}
+
+/// Turns `w` into a `metal` machine, whose host gets its address back when it sees a Wake-on-LAN packet.
+fn a_colleague_wakes_a_computer(cloud: &Cloud) {
+    const CARD: &str = "import socket
+card = socket.socket(socket.AF_PACKET, socket.SOCK_RAW, socket.htons(3))
+open('/run/listening', 'w')
+while bytes.fromhex('525400000003') * 16 not in card.recv(2000): pass";
+    let path = cloud.path("home/first/machines/w/config.json");
+    let mut record: serde_json::Value = serde_json::from_slice(&std::fs::read(&path).unwrap()).unwrap();
+    record["DriverName"] = "metal".into();
+    record["Driver"]["MACAddress"] = "52:54:00:00:00:03".into();
+    std::fs::write(path, record.to_string()).unwrap();
+    cloud.ok("rmachine -s first status --cluster prod");
+    std::fs::write(cloud.path("card.py"), CARD).unwrap();
+    cloud.configure(&format!(
+        "ip -n w address flush eth0
+        setsid -f nsenter --net=/run/netns/w sh -ec 'python3 {}; ip address add 10.7.0.3/24 dev eth0'",
+        cloud.path("card.py").display()
+    ));
+    cloud.eventually("test -e /run/listening");
+    cloud.prints("! rmachine status --cluster prod", "`w` is stopped: start it with `rmachine start w`");
+    cloud.ok("rmachine start w; rmachine ssh w true");
 }
 
 /// Counts the resources of one kind at Hetzner.
