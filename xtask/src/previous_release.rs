@@ -10,7 +10,7 @@ use images::programs::TARGET;
 
 use crate::cargo;
 
-const COMMIT: &str = "25b80520";
+const COMMIT: &str = "2ee22a2e";
 
 /// The directory where [`build`] leaves `rmachine`, the daemons, and `image/vm`.
 pub(crate) fn programs() -> PathBuf {

@@ -8,6 +8,7 @@ const RELEASED: &str = concat!(
     include_str!("../../../tests/released/8b7df3c8/commands.txt"),
     include_str!("../../../tests/released/b5a5d753/commands.txt"),
     include_str!("../../../tests/released/25b80520/commands.txt"),
+    include_str!("../../../tests/released/2ee22a2e/commands.txt"),
 );
 
 /// Fails if `programs` lack anything that an earlier release had. The error lists what is missing.

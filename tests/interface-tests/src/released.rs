@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use crate::{Interface, Sources};
 
 /// The recorded releases, oldest first. Each record holds only what that release added.
-const RELEASES: [&str; 4] = ["099d3b7", "8b7df3c8", "b5a5d753", "25b80520"];
+const RELEASES: [&str; 5] = ["099d3b7", "8b7df3c8", "b5a5d753", "25b80520", "2ee22a2e"];
 
 #[test]
 fn every_released_item_is_still_there() {

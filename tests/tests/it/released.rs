@@ -31,6 +31,11 @@ fn the_store_of_25b80520_opens_whole_and_its_machines_upgrade() -> Result<()> {
 }
 
 #[test]
+fn the_store_of_2ee22a2e_opens_whole_and_its_machines_upgrade() -> Result<()> {
+    opens_whole_and_upgrades("2ee22a2e")
+}
+
+#[test]
 fn a_cluster_of_the_previous_release_takes_new_members() -> Result<()> {
     let previous = std::env::var_os("PREVIOUS_RELEASE").map(std::path::PathBuf::from);
     let previous = previous.context("needs the previous release: `cargo xtask test takes_new_members`")?;

@@ -36,6 +36,11 @@ fn what_25b80520_stored_opens_whole() {
 }
 
 #[test]
+fn what_2ee22a2e_stored_opens_whole() {
+    opens_whole("2ee22a2e");
+}
+
+#[test]
 fn the_build_cache_of_b5a5d753_keeps_its_records_and_mounts() {
     let release = "b5a5d753";
     let prepare = |dir: &Path| {

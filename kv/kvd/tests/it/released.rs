@@ -12,7 +12,7 @@ use crate::{
     sandbox::{alone, block_on, run},
 };
 
-const RELEASES: [&str; 4] = ["099d3b7", "8b7df3c8", "b5a5d753", "25b80520"];
+const RELEASES: [&str; 5] = ["099d3b7", "8b7df3c8", "b5a5d753", "25b80520", "2ee22a2e"];
 const LIMIT: Duration = Duration::from_secs(30);
 
 /// Calls `check` once for each release, with the relative path of that release's archive `name`: `RELEASE/NAME`.

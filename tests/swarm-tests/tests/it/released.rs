@@ -19,6 +19,11 @@ fn the_swarm_of_25b80520_opens_whole_and_its_tasks_run_again() {
     opens_whole("25b80520");
 }
 
+#[test]
+fn the_swarm_of_2ee22a2e_opens_whole_and_its_tasks_run_again() {
+    opens_whole("2ee22a2e");
+}
+
 fn opens_whole(release: &str) {
     let Some(lab) = Lab::new() else { return };
     let expected = std::fs::read(released::file(release, "swarm.expected.json")).unwrap();

@@ -28,6 +28,11 @@ fn units_of_25b80520_open_whole_and_run_again() {
     open_whole_and_run_again("25b80520");
 }
 
+#[test]
+fn units_of_2ee22a2e_open_whole_and_run_again() {
+    open_whole_and_run_again("2ee22a2e");
+}
+
 fn open_whole_and_run_again(release: &str) {
     let released = |name| released_by(release, name);
     let Some(dir) = isolate() else { return };

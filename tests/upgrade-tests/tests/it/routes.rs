@@ -10,7 +10,7 @@ use fleet_testbed::eventually;
 use upgrade_tests::{Daemon, Machine, TIMEOUT, current_build, isolate, released_by, store_member};
 
 /// The releases whose routes were recorded.
-const RELEASES: [&str; 2] = ["099d3b7", "25b80520"];
+const RELEASES: [&str; 3] = ["099d3b7", "25b80520", "2ee22a2e"];
 
 #[test]
 fn every_released_route_is_served() {
