@@ -268,8 +268,8 @@ impl Kv {
     }
 
     /// Returns the names of the swarm tasks on a machine. Older managers report none.
-    pub(crate) fn tasks_on(&self, id: Uuid) -> Result<Vec<String>, Failure> {
-        let answer = match self.call_fleet(Request::get(&format!("/tasks/{}", id.simple()))) {
+    pub(crate) fn tasks_on(&self, id: &str) -> Result<Vec<String>, Failure> {
+        let answer = match self.call_fleet(Request::get(&format!("/tasks/{id}"))) {
             Err(RequestError::Unknown { .. }) => Value::Null,
             result => result?,
         };
@@ -281,14 +281,9 @@ impl Kv {
         Ok(self.call_fleet(Request::health(Some(&id.simple().to_string())))?)
     }
 
-    /// Drains a machine, so that its units move to other machines.
-    pub(crate) fn drain_machine(&self, id: Uuid) -> Result<(), Failure> {
-        self.change_fleet(Request::drain(&id.simple().to_string(), true))
-    }
-
-    /// Undoes [`Self::drain_machine`].
-    pub(crate) fn undrain_machine(&self, id: Uuid) -> Result<(), Failure> {
-        self.change_fleet(Request::drain(&id.simple().to_string(), false))
+    /// Drains a machine, so that its workloads move to other machines, or ends its drain.
+    pub(crate) fn set_draining(&self, id: &str, is_draining: bool) -> Result<(), Failure> {
+        self.change_fleet(Request::drain(id, is_draining))
     }
 
     /// Removes a machine from the fleet, which invalidates its certificates.

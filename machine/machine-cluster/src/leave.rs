@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::process::ExitCode;
-use std::time::Duration;
 
 use machine_control::confirm::Answer;
 use machine_control::context::Context;
@@ -13,18 +12,10 @@ use machine_control::machine::Machine;
 use machine_driver::Attachment;
 use machine_types::MachineName;
 use machine_workstation::socket;
-use uuid::Uuid;
 
 use crate::keys::MEMBER;
-use crate::kv::{Kv, eventually};
 use crate::membership::{Departure, plan_departures};
 use crate::{cluster, daemons, detached, firewall, join, kubernetes, roles, roster};
-
-/// How long to wait for units to move away from a machine that leaves.
-const MOVE_LIMIT: Duration = Duration::from_secs(15);
-/// How long to wait for the next swarm task to move away. The task's replacement may have to pull an image and become
-/// healthy first.
-const TASK_LIMIT: Duration = Duration::from_secs(120);
 
 /// Removes machines from their clusters. The machines keep running.
 pub fn leave(context: &Context, machines: &[MachineName], answer: Answer) -> Result<ExitCode, Failure> {
@@ -42,7 +33,7 @@ pub fn leave(context: &Context, machines: &[MachineName], answer: Answer) -> Res
         marks.extend(own_marks);
     }
     let departures = plan_departures(context, cluster::all(context)?, machines, answer)?;
-    departures.iter().try_for_each(|it| kubernetes::departure::drain(context, it, answer == Answer::Yes))?;
+    departures.iter().try_for_each(|it| it.drain(context, answer == Answer::Yes))?;
     marks.into_iter().try_for_each(remove_file)?;
     for departure in departures {
         for name in departure.machines() {
@@ -72,11 +63,6 @@ fn check_can_stay_alone(machine: &Machine) -> Result<(), Failure> {
 
 fn leave_one(context: &Context, departure: &Departure, name: &MachineName) -> Result<(), Failure> {
     let _lock = context.lock(name)?;
-    if departure.has_others()
-        && let Err(failure) = drain(context, departure.cluster(), name)
-    {
-        eprintln!("warning: what runs on `{name}` stops without moving first: {}", failure.message);
-    }
     departure.depart(context, name)?;
     let machine = detach(context, name)?;
     daemons::stop(&machine);
@@ -112,39 +98,6 @@ pub(crate) fn remove_file(path: PathBuf) -> Result<(), Failure> {
 /// Drains a machine, and waits until its units and tasks have moved to other machines. Does nothing if no other machine
 /// has finished joining the cluster.
 pub fn drain(context: &Context, cluster: &MachineName, name: &MachineName) -> Result<(), Failure> {
-    let stored = cluster::load(context, cluster)?;
-    let id = stored.members.get(name).and_then(|member| member.machine);
-    let Some(id) = id else { return Ok(()) };
-    if stored.others(name).next().is_none() {
-        return Ok(());
-    }
-    let kv = Kv::of(context, cluster)?;
-    kv.drain_machine(id)?;
-    let units_moved = eventually(context, MOVE_LIMIT, || {
-        let units = kv.fleet("/units")?;
-        let here = id.simple().to_string();
-        let left = units["units"].as_array().into_iter().flatten().filter(|unit| unit["machineID"] == *here);
-        let names: Vec<&str> = left.filter_map(|unit| unit["name"].as_str()).collect();
-        if names.is_empty() {
-            return Ok(());
-        }
-        Err(Failure::new(format!("{} cannot move within {} s", names.join(", "), MOVE_LIMIT.as_secs())))
-    });
-    units_moved.and(wait_for_tasks(context, &kv, id))
-}
-
-/// Waits until a machine's swarm tasks have moved. Tasks move in their service's update order, which can take long, so
-/// the timeout restarts whenever a task leaves the machine.
-fn wait_for_tasks(context: &Context, kv: &Kv, id: Uuid) -> Result<(), Failure> {
-    let mut remaining = kv.tasks_on(id)?.len();
-    while remaining > 0 {
-        remaining = eventually(context, TASK_LIMIT, || {
-            let tasks = kv.tasks_on(id)?;
-            if tasks.len() < remaining {
-                return Ok(tasks.len());
-            }
-            Err(Failure::new(format!("{} did not move within {} s", tasks.join(", "), TASK_LIMIT.as_secs())))
-        })?;
-    }
-    Ok(())
+    let drained = crate::drain::drain(context, cluster, std::slice::from_ref(name), false)?;
+    drained.problems.into_iter().next().map_or(Ok(()), |problem| Err(Failure::new(problem)))
 }

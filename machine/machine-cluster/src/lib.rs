@@ -6,6 +6,7 @@
 //! | the record, and a client of the members | [`cluster`], [`kv`] |
 //! | adding machines | [`plan`], [`member`], [`join`], [`joined`], [`discovery`] |
 //! | removing machines | [`membership`], [`leave`] |
+//! | taking a machine out of service | [`restart_lock`], `drain` |
 //! | several workstations | [`roster`], [`turn`], [`unfinished`] |
 //! | state | [`quorum`], [`health`], [`liveness`], [`roles`] |
 //! | certificates | [`keys`], [`authority`], [`applications`], [`hardening`], [`rotation`] |
@@ -28,6 +29,7 @@ mod connection;
 pub mod daemons;
 pub mod detached;
 pub mod discovery;
+mod drain;
 pub mod firewall;
 pub mod hardening;
 pub mod health;
@@ -49,6 +51,7 @@ pub mod ports;
 pub mod quorum;
 pub mod recover;
 mod replacement;
+pub mod restart_lock;
 pub mod restore;
 pub mod roles;
 pub mod roster;

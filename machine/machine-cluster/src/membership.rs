@@ -1,5 +1,6 @@
 //! Removes machines from their clusters: from the store, the fleet and the record, in this order.
 
+use std::sync::OnceLock;
 use std::time::Duration;
 
 use cluster_core::members;
@@ -10,6 +11,7 @@ use machine_control::machine::Machine;
 use machine_core::cluster::Cluster;
 use machine_types::MachineName;
 
+use crate::drain::{self, Drained};
 use crate::kv::{Kv, KvMember, retry};
 use crate::quorum::observe;
 use crate::{cluster, daemons, joined, kubernetes, moved};
@@ -109,6 +111,7 @@ pub struct Departure {
     machines: Vec<MachineName>,
     /// Whether to skip the store, because it has no majority or all its members are leaving.
     silently: bool,
+    drained: OnceLock<Drained>,
 }
 
 /// Finds out which clusters these machines leave. Fails if the remaining machines would lose the majority, and asks for
@@ -146,7 +149,7 @@ fn plan(
             continue;
         }
         if leaving.len() == record.members.len() {
-            departures.push(Departure { cluster: record.name, machines: leaving, silently: true });
+            departures.push(Departure::new(record.name, leaving, true));
             continue;
         }
         moved::follow_cluster(context, &record.name);
@@ -158,7 +161,7 @@ fn plan(
                     "warning: the kv of cluster `{}` cannot be reached: {}",
                     record.name, failure.message
                 );
-                departures.push(Departure { cluster: record.name, machines: leaving, silently: true });
+                departures.push(Departure::new(record.name, leaving, true));
                 continue;
             }
             Err(failure) => return Err(failure),
@@ -195,16 +198,17 @@ fn plan(
             }
             confirm::or_refuse(answer, refusal)?;
         }
-        departures.push(Departure {
-            cluster: record.name,
-            machines: quorum.removal_order(&leaving),
-            silently: all_voters_go || !quorum.has_majority(),
-        });
+        let silently = all_voters_go || !quorum.has_majority();
+        departures.push(Departure::new(record.name, quorum.removal_order(&leaving), silently));
     }
     Ok(departures)
 }
 
 impl Departure {
+    fn new(cluster: MachineName, machines: Vec<MachineName>, silently: bool) -> Self {
+        Self { cluster, machines, silently, drained: OnceLock::new() }
+    }
+
     pub fn cluster(&self) -> &MachineName {
         &self.cluster
     }
@@ -213,9 +217,15 @@ impl Departure {
         &self.machines
     }
 
-    /// Returns whether the cluster's store has a majority, and will still have members after these machines have left.
-    pub(crate) fn has_others(&self) -> bool {
-        !self.silently
+    /// Moves the workloads off the departing machines that run, and warns of those that do not move. If pods remain,
+    /// the machines stay in the cluster, unless `force` is set.
+    pub fn drain(&self, context: &Context, force: bool) -> Result<(), Failure> {
+        if !self.silently {
+            let drained = drain::drain(context, &self.cluster, &self.machines, force)?;
+            drained.problems.iter().for_each(|problem| eprintln!("warning: {problem}"));
+            self.drained.get_or_init(|| drained);
+        }
+        Ok(())
     }
 
     /// Removes one of the departing machines from the cluster.
@@ -230,7 +240,9 @@ impl Departure {
         if self.silently {
             forget_silently(context, &self.cluster, name)?;
         } else {
-            deregister(context, &self.cluster, name)?;
+            deregister(context, &self.cluster, name).inspect_err(|_| {
+                self.drained.get().into_iter().for_each(|drained| drained.undo(context, &self.cluster, name));
+            })?;
         }
         if member.is_some_and(|member| member.serves_store) {
             machine.iter().for_each(daemons::stop);

@@ -9,53 +9,22 @@ use machine_control::machine::{Machine, READY_LIMIT};
 use machine_control::progress::{Printer, Silent};
 use machine_core::files;
 use machine_kubernetes::{API_PORT, setup};
-use machine_types::State;
 
-use super::{cluster_of, directory, forwarder, installed, manager};
-use crate::kv::Kv;
+use super::{cluster_of, directory, forwarder, manager};
 use crate::membership::Departure;
 
-const DRAIN_TIMEOUT: Duration = Duration::from_secs(300);
-/// The timeout of a forced drain. It is enough for pods with the default grace period.
-const FORCED_DRAIN_TIMEOUT: Duration = Duration::from_secs(45);
-const STATE_TIMEOUT: Duration = Duration::from_secs(10);
-
-/// Moves the pods off the running machines that are leaving. If some pods remain, the machines stay in the cluster,
-/// unless `force` is set.
+/// Does the same as [`Departure::drain`].
 pub fn drain(context: &Context, departure: &Departure, force: bool) -> Result<(), Failure> {
-    let cluster = departure.cluster();
-    if !departure.has_others() || !matches!(installed(context, cluster), Ok(Some(_))) {
-        return Ok(());
-    }
-    let runs = |machine: &Machine| machine.state(STATE_TIMEOUT).is_ok_and(|state| state == State::Running);
-    let loaded = departure.machines().iter().filter_map(|name| Machine::load(context, name).ok());
-    let machines: Vec<Machine> = loaded.filter(|it| cluster_of(it).is_some() && runs(it)).collect();
-    if machines.is_empty() {
-        return Ok(());
-    }
-    let kv = Kv::of(context, cluster)?;
-    let move_pods = || -> Result<(), Failure> {
-        let client = directory(context, cluster).client(forwarder::ensure(context, cluster)?)?;
-        // Start draining all the machines before waiting for any, so that no pod moves to another departing machine.
-        machines.iter().try_for_each(|machine| kv.drain_machine(machine.record.id))?;
-        for name in machines.iter().map(|machine| &machine.record.name) {
-            Printer::new(name).step("moving its pods to other nodes");
-            let limit = if force { FORCED_DRAIN_TIMEOUT } else { DRAIN_TIMEOUT };
-            setup::wait_until_drained(&client, &name.as_str().to_lowercase(), limit, context.cancel())?;
-        }
-        Ok(())
-    };
-    match move_pods() {
-        Ok(()) => Ok(()),
-        Err(failure) if force && !context.cancel().is_cancelled() => {
-            eprintln!("warning: {}", failure.message);
-            Ok(())
-        }
-        Err(failure) => {
-            machines.iter().for_each(|machine| failure::warn(kv.undrain_machine(machine.record.id)));
-            Err(failure.hint("the machines stay in the cluster; with `-f` they go although pods are left"))
-        }
-    }
+    departure.drain(context, force)
+}
+
+/// Waits until the pods have left a drained machine, if it is a node.
+pub(crate) fn wait_for_pods(context: &Context, machine: &Machine, limit: Duration) -> Result<(), Failure> {
+    let Some(cluster) = cluster_of(machine) else { return Ok(()) };
+    let name = &machine.record.name;
+    let client = directory(context, cluster).client(forwarder::ensure(context, cluster)?)?;
+    Printer::new(name).step("moving its pods to other nodes");
+    Ok(setup::wait_until_drained(&client, &name.as_str().to_lowercase(), limit, context.cancel())?)
 }
 
 /// Uninstalls Kubernetes from a machine that leaves its cluster but is not deleted. Also removes the port forward to

@@ -107,7 +107,7 @@ impl Removal {
 
     /// Performs the removal. Returns the names of the machines whose servers may still exist at a provider.
     fn perform(mut self, context: &Context) -> Result<Vec<String>, Failure> {
-        self.departures.iter().try_for_each(|it| kubernetes::departure::drain(context, it, self.force))?;
+        self.departures.iter().try_for_each(|it| it.drain(context, self.force))?;
         let departing =
             self.departures.iter().flat_map(|it| it.machines().iter().map(move |name| (it, name)));
         let stay = |(departure, name): (&Departure, &MachineName)| {

@@ -3,10 +3,10 @@
 //! The machines of a cluster are upgraded one at a time, and the first failure ends the upgrade of that cluster.
 
 pub(super) mod comparison;
-mod coordinator;
 mod daemons;
 mod direct;
 mod diskless;
+mod job;
 mod own_disk;
 pub(crate) mod status;
 
@@ -17,22 +17,19 @@ use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use clap::Args;
-use hostos_api::update::ReleaseId;
+use machine_cluster::restart_lock::RestartLock;
 use machine_cluster::{cluster, quorum};
 use machine_control::context::Context;
 use machine_control::failure::Failure;
 use machine_control::machine::{Machine, READY_LIMIT, all_known, locked};
 use machine_control::progress::Printer;
 use machine_control::tasks::each;
-use machine_store::Image;
-use machine_types::{MachineName, State};
+use machine_types::MachineName;
 
+use self::job::{Job, Kind, Target};
 use crate::commands::force::Force;
 use crate::commands::image::disk::release_of;
 use crate::image;
-use crate::start::bring_up;
-
-const STATE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Flags of `upgrade`.
 #[derive(Debug, Args)]
@@ -54,19 +51,6 @@ pub(crate) struct Upgrade {
     force: Force,
 }
 
-/// The upgrade of one machine.
-struct Job<'a> {
-    context: &'a Context,
-    args: &'a Upgrade,
-    image: &'a Image,
-    release: &'a ReleaseId,
-    machine: Machine,
-    printer: Printer,
-    /// Whether to take the cluster's restart lock. The lock is granted only if the cluster's store keeps working
-    /// without this machine.
-    takes_lock: bool,
-}
-
 pub(crate) fn run(context: &Context, args: &Upgrade) -> Result<ExitCode, Failure> {
     scaled_timeout::set(Duration::from_secs(args.timeout));
     let names = all_known(context, &args.names)?;
@@ -74,11 +58,10 @@ pub(crate) fn run(context: &Context, args: &Upgrade) -> Result<ExitCode, Failure
     let machines = names.iter().map(|name| Machine::load(context, name)).collect::<Result<Vec<_>, _>>()?;
     let mut programs = BTreeMap::new();
     let mut with_image = Vec::new();
-    let mut in_memory = BTreeSet::new();
     for machine in &machines {
         match daemons::program_for(machine)? {
             Some(program) => drop(programs.insert(&machine.record.name, program)),
-            None if diskless::applies(machine, args)? => drop(in_memory.insert(&machine.record.name)),
+            None if diskless::applies(machine, args)? => {}
             None => with_image.push(check_upgradable(machine).map(|()| machine)?),
         }
     }
@@ -92,56 +75,44 @@ pub(crate) fn run(context: &Context, args: &Upgrade) -> Result<ExitCode, Failure
     let failed: BTreeMap<MachineName, Mutex<bool>> =
         clusters.map(|cluster| (cluster, Mutex::new(false))).collect();
     let spare = spare_machines(context, failed.keys())?;
+    let lock_of = |machine: &Machine| {
+        let is_spare = spare.contains(&machine.record.name);
+        if is_spare { RestartLock::of(context, machine) } else { Ok(RestartLock::default()) }
+    };
 
     let upgrade = |name: &MachineName| {
-        let (mut machine, _lock) = locked(context, name)?;
+        let (machine, _lock) = locked(context, name)?;
         let alone = Mutex::new(false);
         let turn = machine.record.host_options.cluster.as_ref().and_then(|cluster| failed.get(cluster));
         let mut has_failed = turn.unwrap_or(&alone).lock().unwrap_or_else(PoisonError::into_inner);
         if *has_failed {
             return Err(Failure::new(format!("machine `{name}` is left as it is")));
         }
-        if let Some(program) = programs.get(name) {
-            let result = daemons::upgrade(context, &mut machine, program, Duration::from_secs(args.timeout));
-            *has_failed = result.is_err();
-            return result;
-        }
-        if in_memory.contains(name) {
-            let result = diskless::upgrade(context, &mut machine, Duration::from_secs(args.timeout));
-            *has_failed = result.is_err();
-            return result;
-        }
-        let (image, release) = &images[name];
-        if image::arch_of(image)? != machine.driver.arch() {
-            return Err(Failure::new(format!("machine `{name}` was replaced meanwhile")));
-        }
-        let mut job = Job {
-            context,
-            args,
-            image,
-            release,
-            machine,
-            printer: Printer::new(name),
-            takes_lock: spare.contains(name),
+        let kind = match (programs.get(name), images.get(name)) {
+            (Some(program), _) => Kind::Daemons(program),
+            (None, None) => Kind::Diskless,
+            (None, Some(target)) if image::arch_of(&target.image)? != machine.driver.arch() => {
+                return Err(Failure::new(format!("machine `{name}` was replaced meanwhile")));
+            }
+            (None, Some(target)) if boots_from_disk(&machine) => Kind::OwnDisk(target),
+            (None, Some(target)) => Kind::Direct(target),
         };
-        let result = if boots_from_disk(&job.machine) {
-            own_disk::upgrade(&mut job)
-        } else {
-            direct::upgrade(&mut job)
-        };
+        let result =
+            Job { context, args, printer: Printer::new(name), lock: lock_of(&machine)?, machine }.run(kind);
         *has_failed = result.is_err();
         result
     };
-    // Machines that already have the new image are never turned off. They go first, because an interrupted run may have
-    // left one of them holding the restart lock.
-    let is_new = |id: String| images.values().any(|(image, _)| image.id == id);
-    let (same, other): (Vec<_>, Vec<_>) = machines
-        .iter()
-        .partition(|machine| !boots_from_disk(machine) && machine.driver.image().is_some_and(is_new));
-    let [same, other] =
-        [same, other].map(|machines| machines.iter().map(|it| it.record.name.clone()).collect::<Vec<_>>());
+    // A machine that an interrupted run has left with the restart lock goes first, because the others wait for that
+    // lock. So do machines that already have the new image, which are never turned off.
+    let is_new = |id: String| images.values().any(|target| target.image.id == id);
+    let (first, other): (Vec<_>, Vec<_>) = machines.iter().partition(|machine| {
+        let has_image = !boots_from_disk(machine) && machine.driver.image().is_some_and(is_new);
+        has_image || lock_of(machine).and_then(|lock| lock.is_held()).unwrap_or(false)
+    });
+    let [first, other] =
+        [first, other].map(|machines| machines.iter().map(|it| it.record.name.clone()).collect::<Vec<_>>());
     let results =
-        [each(&same, upgrade), quorum::in_turns(context, &other, args.force.answer(), "upgrade", upgrade)];
+        [each(&first, upgrade), quorum::in_turns(context, &other, args.force.answer(), "upgrade", upgrade)];
     Failure::join(results.into_iter().filter_map(Result::err).collect()).map_or(Ok(ExitCode::SUCCESS), Err)
 }
 
@@ -150,14 +121,14 @@ fn images_for(
     context: &Context,
     args: &Upgrade,
     machines: &[&Machine],
-) -> Result<BTreeMap<MachineName, (Image, ReleaseId)>, Failure> {
+) -> Result<BTreeMap<MachineName, Target>, Failure> {
     let mut by_machine = BTreeMap::new();
     // The key is the architecture, and whether the image is the default for real hardware.
     let mut images = BTreeMap::new();
     if args.image.len() > 1 {
         for (arch, image) in image::one_of_each(context, &args.image)? {
             let release = release_of(&image)?.id();
-            images.insert((arch, false), (image, release));
+            images.insert((arch, false), Target { image, release });
         }
     }
     for machine in machines {
@@ -177,32 +148,11 @@ fn images_for(
                 ),
             })?;
             let release = release_of(&image)?.id();
-            entry.insert((image, release));
+            entry.insert(Target { image, release });
         }
         by_machine.insert(name.clone(), images[&(arch, is_metal)].clone());
     }
     Ok(by_machine)
-}
-
-impl Job<'_> {
-    fn timeout(&self) -> Duration {
-        Duration::from_secs(self.args.timeout)
-    }
-
-    fn ensure_running(&mut self) -> Result<(), Failure> {
-        let timeout = self.timeout();
-        if self.machine.state(STATE_TIMEOUT)? != State::Running {
-            bring_up(self.context, &mut self.machine, &self.printer, timeout)?;
-        }
-        Ok(())
-    }
-
-    fn set_image(&mut self, image: &str) -> Result<(), Failure> {
-        let timeout = self.timeout();
-        self.machine.drive(self.context, &self.printer, timeout, |driver, session| {
-            driver.set_image(session, image).map(drop)
-        })
-    }
 }
 
 /// Returns whether the machine boots from its own disk. Such a machine is upgraded by its own updater, not through its

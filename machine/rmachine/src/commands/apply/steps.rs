@@ -7,7 +7,7 @@ use std::slice;
 use apply_core::file::Group;
 use apply_core::{Plan, Role, Step};
 use machine_cluster::kv::{Kv, eventually};
-use machine_cluster::{cluster, leave, member, quorum, roles, turn};
+use machine_cluster::{cluster, member, quorum, roles, turn};
 use machine_control::confirm::Answer;
 use machine_control::failure::{self, Failure};
 use machine_control::machine::Machine;
@@ -211,15 +211,6 @@ fn reinstall(run: &Run<'_>, name: &MachineName) -> Result<ExitCode, Failure> {
 fn remove(run: &Run<'_>, name: &MachineName) -> Result<ExitCode, Failure> {
     // Dropping `_turn` publishes the removal, before a new machine takes the name.
     let _turn = turn::take(run.context, run.cluster, "apply")?;
-    let is_member = cluster::find(run.context, run.cluster)?.is_some_and(|it| it.members.contains_key(name));
-    let works = Machine::load(run.context, name).is_ok_and(|it| it.record.is_complete() && it.url().is_ok());
-    if is_member && works {
-        let drained = leave::drain(run.context, run.cluster, name);
-        run.context.cancel().check()?;
-        failure::warn(
-            drained.map_err(|it| it.within(&format!("what runs on `{name}` stops without moving first"))),
-        );
-    }
     rm::remove_confirmed(run.context, name)
 }
 

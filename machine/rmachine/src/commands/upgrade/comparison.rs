@@ -7,7 +7,6 @@ use machine_control::context::Context;
 use machine_control::failure::Failure;
 use machine_control::machine::Machine;
 use machine_control::ssh::shell;
-use sha2::{Digest as _, Sha256};
 
 use super::{boots_from_disk, daemons, diskless, own_disk};
 use crate::image;
@@ -34,7 +33,7 @@ pub(crate) fn compare(
             return Err(has_no_image(machine.record.name.as_str()));
         }
         let (running, is_unfinished) = machine_provision::installed_daemons(&shell(machine)?)?;
-        let wanted = hex::encode(Sha256::digest(machine_store::read(&program)?));
+        let wanted = daemons::digest(&program)?;
         let [running, wanted] = [running, wanted].map(|digest| format!("daemons {digest:.12}"));
         return Ok(Some(Comparison { running, wanted, is_unfinished }));
     }

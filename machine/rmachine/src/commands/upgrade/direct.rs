@@ -1,52 +1,50 @@
 //! Upgrades a machine that gets its kernel from its driver. rmachine performs the steps that the updater performs on a
 //! machine with a boot disk.
 
-use std::time::Duration;
-
-use hostos_api::update::{PRE_REBOOT, Rejection, STEADY_STATE};
+use hostos_api::update::Rejection;
 use machine_control::failure::Failure;
 use machine_types::State;
 
-use super::coordinator::Coordinator;
-use super::{Job, STATE_TIMEOUT};
+use super::job::{Job, Outcome, STATE_TIMEOUT, Target};
 
-/// The time allowed from the start of a machine's engine until its fleetd answers.
-const FLEET_TIMEOUT: Duration = Duration::from_secs(60);
+/// Returns whether the machine has another image. Fails if the cluster has rejected the new release after a failed
+/// update; with `--retry`, lifts the rejection instead.
+pub(super) fn prepare(job: &Job<'_>, target: &Target) -> Result<bool, Failure> {
+    if job.machine.driver.image().as_ref() == Some(&target.image.id) {
+        return Ok(false);
+    }
+    match job.lock.rejection_of(job.context, &job.printer, job.timeout(), &target.release)? {
+        Some(_) if job.args.retry => job.lock.allow(&target.release)?,
+        Some(rejection) => return Err(Failure::new(rejection.to_string()).hint("try it again with --retry")),
+        None => {}
+    }
+    Ok(true)
+}
 
-pub(super) fn upgrade(job: &mut Job<'_>) -> Result<(), Failure> {
+pub(super) fn install(job: &mut Job<'_>, target: &Target) -> Result<Outcome, Failure> {
     let old = job.machine.driver.image().unwrap_or_default();
-    let new = &job.image.id;
-    let cluster = if job.takes_lock { job.machine.record.host_options.cluster.as_ref() } else { None };
-    let coordinator = Coordinator::of(job.context, cluster)?;
+    let new = &target.image.id;
     if old == *new {
         job.printer.step(&format!("has image {new} already"));
-        job.ensure_running()?;
-        return coordinator.newest(job, FLEET_TIMEOUT).wait_for(job, STEADY_STATE);
-    }
-    coordinator.admit(job)?;
-    if let Err(failure) = coordinator.newest(job, Duration::ZERO).wait_for(job, PRE_REBOOT) {
-        coordinator.abandon(job);
-        return Err(failure);
+        return job.ensure_running().map(|()| Outcome::Installed);
     }
     job.printer.step(&format!("changing from image {old} to {new}"));
     let Err(failure) = switch(job, new) else {
         job.printer.step(&format!("runs image {new}"));
-        return coordinator.newest(job, FLEET_TIMEOUT).wait_for(job, STEADY_STATE);
+        return Ok(Outcome::Installed);
     };
     let name = job.machine.record.name.to_string();
     let reason = failure.message;
     job.printer.step(&format!("failed: {reason}"));
     job.printer.step(&format!("changing back to image {old}"));
-    // If this fails, the machine keeps the restart lock, which keeps all other machines from upgrading.
     switch(job, &old).map_err(|worse| {
         worse
             .within(&format!("machine `{name}` gets ready neither with the new image nor with the old one"))
             .hint(format!("see `rmachine logs {name}`"))
     })?;
     let failure = Failure::new(format!("machine `{name}` runs its old image {old} again: {reason}"));
-    coordinator.reject(&Rejection { release: job.release.clone(), machine: name, reason })?;
-    coordinator.wait_for(job, STEADY_STATE)?;
-    Err(failure)
+    job.lock.reject(&Rejection { release: target.release.clone(), machine: name, reason })?;
+    Ok(Outcome::RolledBack(failure))
 }
 
 fn switch(job: &mut Job<'_>, image: &str) -> Result<(), Failure> {

@@ -1,14 +1,11 @@
 //! Upgrades a computer that loads our image from the network at each boot, by restarting it.
 
-use std::time::Duration;
-
-use machine_control::context::Context;
 use machine_control::failure::Failure;
 use machine_control::machine::Machine;
-use machine_control::progress::Printer;
 use machine_control::ssh::shell;
 
 use super::Upgrade;
+use super::job::{Job, Outcome};
 
 /// Returns whether the machine loads its image from the network. For such a machine `--image` is an error, since the
 /// boot server chooses the image.
@@ -35,18 +32,18 @@ pub(super) fn is_diskless(machine: &Machine) -> Result<bool, Failure> {
     Ok(!arguments.split(' ').any(|argument| argument.starts_with("rmachine.slot=")))
 }
 
-pub(super) fn upgrade(context: &Context, machine: &mut Machine, timeout: Duration) -> Result<(), Failure> {
-    let printer = Printer::new(&machine.record.name);
-    let before = version(machine)?;
-    printer.step("restarting into the image that its boot server offers");
-    machine.drive(context, &printer, timeout, |driver, session| {
+pub(super) fn restart(job: &mut Job<'_>) -> Result<Outcome, Failure> {
+    let timeout = job.timeout();
+    let before = version(&job.machine)?;
+    job.printer.step("restarting into the image that its boot server offers");
+    job.machine.drive(job.context, &job.printer, timeout, |driver, session| {
         driver.restart(session)?;
         driver.wait_ready(session)
     })?;
-    let after = version(machine)?;
+    let after = version(&job.machine)?;
     let remark = if after == before { ", as before" } else { "" };
-    printer.step(&format!("runs version {after}{remark}"));
-    Ok(())
+    job.printer.step(&format!("runs version {after}{remark}"));
+    Ok(Outcome::Installed)
 }
 
 fn version(machine: &Machine) -> Result<String, Failure> {

@@ -5,14 +5,15 @@ use std::time::{Duration, Instant};
 
 use boot_disk::Release;
 use hostos_api::manifest::MANIFEST_FILE;
-use hostos_api::update::Status;
+use hostos_api::update::{ReleaseId, Status};
 use machine_control::failure::Failure;
 use machine_control::machine::Machine;
 use machine_control::ssh::{CommandError, output_as_root, run_as_root, ssh_failure, target};
 use machine_control::tasks::runtime;
 use machine_ssh::Session;
+use machine_store::Image;
 
-use super::Job;
+use super::job::{Job, Target};
 
 const UPLOAD: &str = "/var/lib/hostos/update/upload";
 const STATUS_TIMEOUT: Duration = Duration::from_secs(15);
@@ -34,29 +35,28 @@ pub(super) fn is_metal(machine: &Machine) -> Result<bool, Failure> {
     Ok(!output_as_root(machine, "uname -r", STATUS_TIMEOUT)?.contains("-cloud-"))
 }
 
-pub(super) fn upgrade(job: &mut Job<'_>) -> Result<(), Failure> {
+pub(super) fn upgrade(job: &mut Job<'_>, Target { image, release }: &Target) -> Result<(), Failure> {
     job.ensure_running()?;
     let name = job.machine.record.name.clone();
-    if follow(job, job.timeout(), |status| !status.on_trial)?.release != *job.release {
-        job.printer.step(&format!("copying image {}", job.release));
-        upload(job)
-            .and_then(|()| apply(job))
+    if follow(job, job.timeout(), |status| !status.on_trial)?.release != *release {
+        job.printer.step(&format!("copying image {release}"));
+        upload(job, image)
+            .and_then(|()| apply(job, release))
             .map_err(|failure| failure.within(&format!("machine `{name}` is not upgraded")))?;
         let status = follow(job, STEP_TIMEOUT, |status| {
-            !status.on_trial && !status.locking && status.pending.as_ref() != Some(job.release)
+            !status.on_trial && !status.locking && status.pending.as_ref() != Some(release)
         })?;
-        if status.release != *job.release {
+        if status.release != *release {
             return Err(Failure::new(format!("machine `{name}` runs its old {status}"))
                 .hint(format!("see `rmachine ssh {name} journalctl -b -1`")));
         }
     }
-    let image = job.image;
     job.printer.step(&format!("runs image {}", image.id));
     if job.machine.driver.image().is_some() { job.set_image(&image.id) } else { Ok(()) }
 }
 
-fn upload(job: &Job<'_>) -> Result<(), Failure> {
-    let release = Release::open(&job.image.dir)
+fn upload(job: &Job<'_>, image: &Image) -> Result<(), Failure> {
+    let release = Release::open(&image.dir)
         .and_then(|release| release.check_bootable().map(|()| release))
         .map_err(|error| Failure::because("the image cannot be used", &error))?;
     run_as_root(&job.machine, &format!("rm -rf {UPLOAD} && mkdir -p {UPLOAD}"))?;
@@ -81,19 +81,19 @@ fn upload(job: &Job<'_>) -> Result<(), Failure> {
 
 /// Makes the machine's updater apply the uploaded release. The command runs as root and names the release's digest, so
 /// the machine trusts the release without knowing the key that signed it.
-fn apply(job: &Job<'_>) -> Result<(), Failure> {
-    let mut command = format!("hostos update apply {UPLOAD} --digest {}", job.release.digest);
+fn apply(job: &Job<'_>, release: &ReleaseId) -> Result<(), Failure> {
+    let mut command = format!("hostos update apply {UPLOAD} --digest {}", release.digest);
     // A machine may have updated itself to a newer release than this program's image. Allow a downgrade only if the
     // user named the image.
     if !job.args.image.is_empty() {
         command.push_str(" --allow-downgrade");
     }
-    if job.machine.record.host_options.cluster.is_some() && !job.takes_lock {
+    if job.machine.record.host_options.cluster.is_some() && !job.lock.is_shared() {
         command.push_str(" --force");
     }
     if job.args.retry {
         // Ignore errors, because the command fails if the release was not rejected.
-        let _ = run_as_root(&job.machine, &format!("hostos update allow {}", job.release));
+        let _ = run_as_root(&job.machine, &format!("hostos update allow {release}"));
     }
     let Err(failure) = output_as_root(&job.machine, &command, STEP_TIMEOUT) else { return Ok(()) };
     let error = failure.source().and_then(|source| source.downcast_ref::<CommandError>());

@@ -4,6 +4,7 @@
 mod access;
 mod apply;
 mod backups;
+mod drains;
 mod guides;
 mod hetzner;
 mod images;
