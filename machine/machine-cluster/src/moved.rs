@@ -163,9 +163,8 @@ pub fn advice(context: &Context, quorum: &Quorum) -> String {
         names.join(", "),
         names.join("=ADDRESS ")
     );
-    if let Some(survivor) = quorum.survivor() {
-        advice +=
-            &format!("; if they are lost: `rmachine cluster recover {} --from {survivor}`", quorum.cluster);
+    if quorum.survivor().is_some() {
+        advice += &format!("; if they are lost: `rmachine cluster recover {}`", quorum.cluster);
     }
     advice
 }

@@ -100,8 +100,7 @@ impl Quorum {
                 format!("rmachine start {}", names.join(" "))
             }
         };
-        let from = self.survivor().map_or("MACHINE", MachineName::as_str);
-        format!("`{start}`; if they are lost: `rmachine cluster recover {} --from {from}`", self.cluster)
+        format!("`{start}`; if they are lost: `rmachine cluster recover {}`", self.cluster)
     }
 }
 
@@ -207,10 +206,7 @@ mod tests {
     fn the_sentence_says_how_many_run_how_many_must_and_what_to_type() {
         let lost = quorum("a b! c!");
         assert_eq!(lost.to_string(), "1 of 3 kv members of cluster `demo` runs, 2 are needed");
-        assert_eq!(
-            lost.advice(),
-            "`rmachine start b c`; if they are lost: `rmachine cluster recover demo --from a`"
-        );
+        assert_eq!(lost.advice(), "`rmachine start b c`; if they are lost: `rmachine cluster recover demo`");
         assert_eq!(quorum("a!").to_string(), "0 of 1 kv members of cluster `demo` run, 1 is needed");
     }
 }
