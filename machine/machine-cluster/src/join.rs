@@ -103,6 +103,30 @@ pub fn join_with(
     add(context, cluster, &mut machine, Some(address), terms.role, &printer, start)
 }
 
+/// Finishes joining those of the machines that another workstation created and left as learners. Returns whether there
+/// were any.
+pub fn finish_for_colleague(
+    context: &Context,
+    cluster: &MachineName,
+    names: &[MachineName],
+) -> Result<bool, Failure> {
+    let learner = |name: &MachineName| {
+        if !Machine::load(context, name).ok()?.is_created_elsewhere() {
+            return None;
+        }
+        started_learner(context, &cluster::load(context, cluster).ok()?, name)
+    };
+    let learners: Vec<&MachineName> = names.iter().filter(|name| learner(name).is_some()).collect();
+    for name in &learners {
+        let _turn = turn::take(context, cluster, "cluster join")?;
+        // The other workstation's command may have been running until now.
+        if let Some(id) = learner(name) {
+            crate::member::finish_learner(context, cluster, name, id)?;
+        }
+    }
+    Ok(!learners.is_empty())
+}
+
 /// Returns the id of a machine's store member if that member runs but does not vote. An interrupted join leaves it so.
 fn started_learner(context: &Context, record: &Cluster, name: &MachineName) -> Option<u64> {
     if !record.members.contains_key(name) {

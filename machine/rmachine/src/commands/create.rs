@@ -57,6 +57,12 @@ pub(crate) fn run(context: &Context, args: &Create) -> Result<ExitCode, Failure>
         demotion::demote(context, args, &names)?;
         return kubernetes::finish(context, args, request.as_ref(), &names);
     }
+    if let Some(cluster) = args.cluster_name()
+        && join::finish_for_colleague(context, &cluster, &names)?
+        && names.iter().all(|name| context.store.load(name).is_ok_and(|it| it.is_complete()))
+    {
+        return kubernetes::finish(context, args, request.as_ref(), &names);
+    }
     // Refuse existing machines now, rather than after waiting for their locks.
     prepare::left_to_create(context, args, &names)?;
     let extra = args

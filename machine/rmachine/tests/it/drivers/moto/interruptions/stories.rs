@@ -124,12 +124,15 @@ const THREE_MANAGERS: &str = "machines a:voter b:voter c:voter
     users ops
     token kept";
 
+/// Until a new server's daemons run, it accepts only the ssh key of the workstation that created it.
+const UNJOINED_SERVER: &[&str] = &["has a server `c` already", "already exists"];
+
 pub(super) const CREATE: Story = Story {
     machines: "a b",
     prepare: save_token,
     command: "create $(cat flags) --cluster prod c",
     already_done: &["already exists"],
-    needs_first: &[],
+    needs_first: UNJOINED_SERVER,
     outcome: THREE_MANAGERS,
 };
 
@@ -169,7 +172,7 @@ pub(super) const APPLY: Story = Story {
     },
     command: "apply -y cluster.yaml",
     already_done: &[],
-    needs_first: &[],
+    needs_first: UNJOINED_SERVER,
     outcome: THREE_MANAGERS,
 };
 
