@@ -240,7 +240,8 @@ fn restart(
     }
     let lost: Vec<MachineName> = managers.members.keys().filter(|other| *other != from).cloned().collect();
     let machines = lost.iter().filter_map(|other| record.members[other].machine).collect();
-    let note = Note { arguments: format!("--from {from}"), machines, ca: None };
+    let has_credentials = data.admissions.has_applications() || !data.admissions.users().present.is_empty();
+    let note = Note { arguments: format!("--from {from}"), machines, has_credentials, ca: None };
 
     data.save(&context.store.cluster(name).join(COPY))?;
     printer.step("its data is saved");
@@ -259,15 +260,6 @@ fn restart(
     printer.step("serves the cluster's kv alone");
     cluster::note_new_store(context, name, std::slice::from_ref(from), replacement.token())?;
     eprintln!("hint: a copy of the data is kept in {}", context.store.cluster(name).join(COPY).display());
-    // `from` may have been off when a user was removed, or a certificate revoked.
-    if !lost.is_empty() && data.admissions.has_applications() {
-        replacement::warn_of_applications(name);
-    }
-    if !lost.is_empty() && !data.admissions.users().present.is_empty() {
-        eprintln!(
-            "warning: a user whose removal only the lost managers knew is back: see `rmachine cluster user ls {name}`"
-        );
-    }
     Ok(note)
 }
 
@@ -280,6 +272,12 @@ fn finish(context: &Context, name: &MachineName, note: &Note) -> Result<ExitCode
     users::note(context, name, &format!("recover {}", note.arguments.trim_start_matches('-')));
     Command::Recover.set(context, name, None)?;
     kubernetes::setup::await_restored(context, name);
+    if note.has_credentials {
+        eprintln!(
+            "warning: if the surviving manager was off while a colleague revoked something, that may be valid again: see \
+             `rmachine cluster user ls {name}` and `rmachine cluster cert ls {name}`"
+        );
+    }
     eprintln!("hint: add machines with `rmachine create --cluster {name} NAME`");
     if !left.is_empty() {
         eprintln!("hint: add those that still start with `rmachine cluster join {name} {}`", left.join(" "));

@@ -30,8 +30,8 @@ const COPY: &str = "before-restore.db";
 /// The file that holds the replaced data until the command ends. That data cannot go into [`COPY`] yet, because
 /// [`COPY`] may be the backup that is being restored, and the command may be repeated.
 const NEW_COPY: &str = "restoring.db";
-/// The file with the replaced data, if the store was itself restored from the same backup. [`COPY`] then still undoes
-/// a restore that was interrupted and repeated.
+/// The file with the replaced data, if the command repeats one that this workstation did not see to its end. [`COPY`]
+/// then undoes both.
 const RETRY_COPY: &str = "before-retry.db";
 
 /// Restores a cluster's store from a backup file. All managers must run. Any administrator can repeat
@@ -210,7 +210,8 @@ fn replace(
     let names = Vec::from_iter(managers.iter().map(|manager| manager.name().clone()));
     let directory = context.store.cluster(name);
     let origin = present.as_ref().and_then(|copy| copy.admissions.origin());
-    let is_retry = origin.is_some_and(|origin| origin.source == replacement::checksum(&backup.snapshot));
+    let is_retry = directory.join(NEW_COPY).exists()
+        && origin.is_some_and(|origin| origin.source == replacement::checksum(&backup.snapshot));
     let copy = directory.join(if is_retry { RETRY_COPY } else { NEW_COPY });
     let begin = || {
         present.as_ref().map(|present| present.save(&copy)).transpose()?;
@@ -230,11 +231,13 @@ fn replace(
     if let Some(saved) = other_kubernetes {
         kubernetes::backup::adopt(context, name, saved)?;
     }
-    name_copy(&directory)?;
     wait_for_fleet(context, name, &names)?;
+    name_copy(&directory)?;
     if present.is_some() {
-        let kept = if is_retry { copy } else { directory.join(COPY) };
-        eprintln!("hint: the replaced data is kept in {}", kept.display());
+        eprintln!("hint: the replaced data is kept in {}", directory.join(COPY).display());
+        if is_retry {
+            eprintln!("hint: the data since the interrupted restore is kept in {}", copy.display());
+        }
     } else {
         eprintln!(
             "warning: no manager's store could be read, so the cluster has new join tokens, and the backup's machines \

@@ -29,7 +29,7 @@ use time::format_description::well_known::Rfc3339;
 use crate::connection::{ConnectError, Connection, TIMEOUT};
 use crate::{kv, moved, roster, users};
 
-const KEY: &str = "/_rmachine/cluster/lock";
+pub(crate) const KEY: &str = "/_rmachine/cluster/lock";
 /// The local lock file in a cluster's directory. It records the kv lease of the cluster-wide lock, so that after a
 /// command is killed, the next command need not wait for that lease to expire.
 const FILE: &str = "turn.lock";

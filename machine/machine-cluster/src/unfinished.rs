@@ -33,6 +33,8 @@ pub(crate) struct Note {
     pub(crate) arguments: String,
     /// The machines that a recovery has removed from the store.
     pub(crate) machines: Vec<Uuid>,
+    /// Whether a recovered store has users or applications, whose revocations its manager may have missed.
+    pub(crate) has_credentials: bool,
     /// The fingerprint of the CA whose holders the note concerns. Under another CA, the note is void.
     pub(crate) ca: Option<String>,
 }

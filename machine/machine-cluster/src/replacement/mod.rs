@@ -26,7 +26,7 @@ use uuid::Uuid;
 use crate::keyring::Keyring;
 use crate::kv::{Kv, eventually};
 use crate::unfinished::{Command, Note};
-use crate::{applications, backup, joined, users};
+use crate::{applications, backup, joined, turn, users};
 pub(crate) use copies::{StoreCopy, keep_earlier};
 pub(crate) use manager::Manager;
 
@@ -97,6 +97,8 @@ impl<'a> Replacement<'a> {
         let revision = newest + kv_api::restored::REVISION_BUMP;
         let edit = |snapshot: &mut Snapshot| {
             next.write(snapshot, &backup)?;
+            // The command that held the lock when the snapshot was taken may be long gone.
+            snapshot.delete(turn::KEY.into())?;
             match &sources.remainder {
                 (command, Some(note)) => snapshot.put(command.key(), note.text()),
                 (command, None) => snapshot.delete(command.key()),
@@ -216,17 +218,11 @@ fn warn_of_credentials(cluster: &MachineName, suspended: &[String], backup: &Adm
             suspended.join(", ")
         );
     }
-    let swarm = |keys: &Admissions| keys.record().map(|record| record.swarm.id);
-    if backup.has_applications() && swarm(backup) != swarm(&present.admissions) {
-        warn_of_applications(cluster);
+    if backup.has_applications() && !backup.is_same_swarm(&present.admissions) {
+        eprintln!(
+            "warning: a certificate that another workstation revoked may be valid again: see `rmachine cluster cert ls {cluster}`"
+        );
     }
-}
-
-/// Warns that the store which held the latest revocations of applications' certificates is lost.
-pub(crate) fn warn_of_applications(cluster: &MachineName) {
-    eprintln!(
-        "warning: a certificate that another workstation revoked may be valid again: see `rmachine cluster cert ls {cluster}`"
-    );
 }
 
 /// Signs a revocation list with each CA of the swarm's record, or with `own` if there is no record.

@@ -204,7 +204,8 @@ pub(super) fn forget(
             machine.host_options.cluster = None;
             context.store.save(&machine)?;
             eprintln!(
-                "note: `{name}` was removed from cluster `{}`; `rmachine rm {name}` removes it here too",
+                "note: `{name}` was removed from cluster `{0}`; if it still exists, `rmachine cluster join {0} {name}` adds it \
+                 again, and `rmachine rm -f {name}` deletes it with its volumes",
                 record.name
             );
         }

@@ -14,7 +14,7 @@ use kv_snapshot::Snapshot;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
-use super::keys::{self, MEMBERS, NODES, REVOKED, Rule};
+use super::keys::{self, HOMES, MEMBERS, NODES, REVOKED, Rule};
 use super::{Origin, Testimony};
 use crate::cluster::{MANAGERS, RECORD, ROLES, ROOTS};
 use crate::record::Record;
@@ -108,6 +108,10 @@ impl Admissions {
             next.copy(stored, SETTINGS_KEY);
             next.copy(stored, UPLOADER_KEY);
         }
+        if self.is_same_swarm(stored) {
+            // Volumes are not restored, so they are still where the present store says.
+            stored.below(HOMES).for_each(|slot| next.copy(stored, &format!("{HOMES}{slot}")));
+        }
         next.keep_roles(stored);
         next.keep_removals(self, present);
         let suspended_users = next.keep_revocations(present);
@@ -118,6 +122,12 @@ impl Admissions {
     #[must_use]
     pub fn record(&self) -> Option<Record> {
         self.get(RECORD)
+    }
+
+    /// Returns whether both stores are of one swarm. They are not if the cluster has got new machines since a backup.
+    #[must_use]
+    pub fn is_same_swarm(&self, other: &Self) -> bool {
+        self.record().zip(other.record()).is_some_and(|(own, other)| own.swarm.id == other.swarm.id)
     }
 
     /// Replaces the swarm's record. Without one, the managers write a new record.

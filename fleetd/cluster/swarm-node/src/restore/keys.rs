@@ -22,6 +22,7 @@ pub(super) const APPLICATIONS: &str = "/_coreos.com/fleet/join/application/";
 pub(super) const ONLY_WORKERS: &str = "/_coreos.com/fleet/join/only-worker/";
 pub(super) const SETTINGS: &str = "/_coreos.com/fleet/setting/";
 pub(super) const NODES: &str = "/_rmachine/swarm/state/node/";
+pub(super) const HOMES: &str = "/_rmachine/swarm/state/home/";
 const REGISTRATIONS: &str = "/_coreos.com/fleet/machine/";
 const UNIT_STATES: &str = "/_coreos.com/fleet/state/";
 
@@ -52,6 +53,7 @@ pub(super) const TABLE: &[(&str, Rule)] = &[
     (ROOTS, Rule::Backup),
     (ROLES, Rule::Backup),
     (NODES, Rule::Backup),
+    (HOMES, Rule::Backup),
     (SETTINGS, Rule::Backup),
     (backup_core::SETTINGS_KEY, Rule::Backup),
     (backup_core::UPLOADER_KEY, Rule::Backup),

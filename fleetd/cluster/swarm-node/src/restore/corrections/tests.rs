@@ -198,6 +198,25 @@ fn a_copy_gets_neither_the_machines_nor_the_uploader_of_the_original() {
 }
 
 #[test]
+fn volumes_are_looked_for_where_they_are_now_unless_the_machines_are_new() {
+    let of_swarm = |id: &str, mut admissions: Admissions| {
+        let mut record = Record::new(Default::default(), &authority("ca"), false);
+        record.swarm.id = id.into();
+        admissions.set_record(Some(&record));
+        admissions
+    };
+    let backup = of_swarm("ours", keys(&[(HOMES, "db.1", "then")]));
+    let homes = |id| {
+        let stored = of_swarm(id, keys(&[(HOMES, "db.1", "now"), (HOMES, "later.1", "now")]));
+        let mut entries = backup.corrected(&present(stored, &[])).admissions.entries;
+        entries.retain(|key, _| key.starts_with(HOMES));
+        Vec::from_iter(entries.into_values())
+    };
+    assert_eq!(homes("ours"), ["now", "now"]);
+    assert_eq!(homes("new"), ["then"]);
+}
+
+#[test]
 fn only_the_declared_keys_of_a_snapshot_change() {
     let mut snapshot = Snapshot::empty().unwrap();
     for key in ["app", &format!("{TOKENS}worker"), &format!("{INVITATIONS}used")] {

@@ -26,6 +26,8 @@ fn a_manager_that_misses_the_beginning_of_a_restore_follows_after_a_restart() {
     cloud.prints(&format!("rmachine {}", RESTORE.command), "before-retry.db");
     cloud.ok("rmachine cluster restore -f prod .rmachine/clusters/prod/before-restore.db");
     assert_eq!(cloud.ok("rmachine kvctl get key --print-value-only"), "later");
+    // That copy was taken while a command held the lock.
+    assert_eq!(cloud.ok("rmachine kvctl get /_rmachine/cluster/lock"), "");
 }
 
 #[test]
