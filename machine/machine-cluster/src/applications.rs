@@ -95,7 +95,8 @@ impl<'a> Applications<'a> {
         Self { context, cluster, member }
     }
 
-    /// Lists the certificates, sorted by name and then from oldest to newest.
+    /// Lists the certificates, sorted by name and then from oldest to newest. A certificate that this workstation has
+    /// revoked is revoked again if a colleague's recovery has lost that.
     pub fn list(&self) -> Result<Vec<(Record, State)>, Failure> {
         let ca = machine_store::read(&self.context.store.cluster(self.cluster).join("ca.pem"))?;
         let ca = String::from_utf8_lossy(&ca);
@@ -109,12 +110,18 @@ impl<'a> Applications<'a> {
         })?;
         let revoked: BTreeSet<&[u8]> = revoked.iter().map(|pair| &pair.key[REVOKED.len()..]).collect();
         stored.sort_by_key(|pair| pair.create_revision);
+        let revoked_here = remembered(self.context, self.cluster)?;
         let mut listed = Vec::new();
         for pair in stored {
             let record: Record = serde_json::from_slice(&pair.value).map_err(|error| {
                 Failure::because(format!("the key {} is damaged", pair.key.escape_ascii()), &error)
             })?;
-            let is_revoked = revoked.contains(record.issued.serial.as_bytes());
+            let mut is_revoked = revoked.contains(record.issued.serial.as_bytes());
+            if !is_revoked && revoked_here.contains(&record.issued) {
+                self.put(format!("{REVOKED}{}", record.issued.serial), &record.issued)?;
+                eprintln!("note: the store had lost the revocation of `{}`, so it was repeated", record.name);
+                is_revoked = true;
+            }
             let state = if is_revoked { State::Revoked } else { State::of(&record.certificate, &ca, now) };
             listed.push((record, state));
         }

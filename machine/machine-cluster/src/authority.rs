@@ -45,6 +45,12 @@ pub fn reach_manager(context: &Context, cluster: &MachineName) -> Option<Machine
     machines.iter().filter(runs).map(|machine| machine.record.name.clone()).find(answers)
 }
 
+/// Returns whether a machine's store member answers with a certificate of a CA that this workstation does not trust.
+pub(crate) fn is_new_at(context: &Context, cluster: &MachineName, machine: &MachineName) -> bool {
+    let status = Kv::of(context, cluster).and_then(|kv| kv.status(machine));
+    status.is_err_and(|failure| failure.kind() == FailureKind::UnknownIssuer)
+}
+
 fn runs(machine: &&Machine) -> bool {
     machine.state(STATE_TIMEOUT).is_ok_and(|state| state == State::Running)
 }

@@ -148,6 +148,13 @@ fn drops_packets(machine: &Machine) -> bool {
 pub fn advice(context: &Context, quorum: &Quorum) -> String {
     let silent = quorum.silent();
     if quorum.survivor().is_none()
+        && silent.first().is_some_and(|name| crate::authority::is_new_at(context, &quorum.cluster, name))
+    {
+        return "they may well run, but have a CA that this workstation does not know; after a rotation, ask an \
+                administrator for a token, and run `rmachine cluster login -f TOKEN`"
+            .to_owned();
+    }
+    if quorum.survivor().is_none()
         && let Some(advice) = silent.first().and_then(|name| firewall_advice(context, &quorum.cluster, name))
     {
         return advice;

@@ -87,6 +87,21 @@ fn a_recovery_from_a_manager_that_was_off_brings_no_user_back() {
 
 #[test]
 #[ignore = "needs root and moto: `cargo xtask test` provides for it"]
+fn a_recovery_that_loses_a_revocation_is_corrected_by_the_workstation_that_made_it() {
+    let Some(cloud) = Cloud::start() else { return };
+    cloud.create_prod("a");
+    cloud.ok(
+        "rmachine cluster cert issue prod db --prefix /db/ > /dev/null; rmachine cluster cert revoke prod db",
+    );
+    let revoked = "--prefix /_coreos.com/fleet/join/revoked/";
+    // This leaves the store as a recovery from a manager that missed the revocation does.
+    assert_eq!(cloud.ok(&format!("rmachine kvctl del {revoked}")), "1");
+    cloud.prints("rmachine status --cluster prod", "had lost the revocation of `db`");
+    assert_ne!(cloud.ok(&format!("rmachine kvctl get {revoked}")), "");
+}
+
+#[test]
+#[ignore = "needs root and moto: `cargo xtask test` provides for it"]
 fn a_restore_of_a_stopped_or_lost_store_keeps_a_certificate_revoked() {
     let Some(cloud) = Cloud::start() else { return };
     cloud.create_prod("a");

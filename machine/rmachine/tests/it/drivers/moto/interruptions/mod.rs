@@ -105,6 +105,7 @@ fn a_colleague_sees_and_finishes_a_rotation() {
     cloud.prints("! rmachine -s second status --cluster prod", "`rmachine cluster rotate prod` continues");
     story.repeat(&cloud, SECOND);
 
+    cloud.prints("! rmachine status --cluster prod", "`rmachine cluster login -f TOKEN`");
     // The first workstation's journal must neither be reported, nor begin a rotation without the question.
     cloud.ok("rmachine cluster login -f $(rmachine -s second cluster user add prod ann --role admin)");
     cloud.eventually("rmachine ssh a true; rmachine ssh w true; rmachine status --cluster prod");
