@@ -20,6 +20,7 @@ mod service;
 mod swarm;
 mod task;
 mod timestamp;
+pub mod volumes;
 
 pub use container::*;
 pub use decode::decode;

@@ -14,6 +14,8 @@
 //! | `state/machine/M/{presence,report/ID,attach/KEY}` | `Presence`, `TaskStatus`, `AttachRequest` | M | read and write its own |
 //! | `state/machine/M/key` | its public key for encrypted networks | M | read and write its own |
 //! | `state/machine/M/containers` | what its plain containers reserve, if anything | M | read and write its own |
+//! | `state/mesh/volume/ID` | `swarm_api::volumes::Volume` | API, leader | read |
+//! | `state/machine/M/{volumes,transfer/ID,backup/ID}` | `Inventory`, `TransferReport`, `BackupReport` | M | read and write its own |
 //! | `state/mesh/key/M` | a copy of that key, while M is a node | leader | read |
 //!
 //! Managers keep `state/` in memory; the content of secrets is outside it.
@@ -30,6 +32,8 @@ pub const SERIAL: &str = "/_rmachine/swarm/state/serial";
 pub const PASS: &str = "/_rmachine/swarm/state/pass";
 /// The prefix of the records that every machine watches.
 pub const MESH: &str = "/_rmachine/swarm/state/mesh/";
+/// The prefix of the volumes' records, which is followed by a volume's id.
+pub const VOLUMES: &str = "/_rmachine/swarm/state/mesh/volume/";
 
 /// Returns the key prefix under which the ids of a pushed image are stored, one key for each architecture. The prefix
 /// is outside [`ROOT`]. Returns `None` for a name with a digest.
@@ -97,4 +101,19 @@ pub fn report(machine: &str, task: &str) -> String {
 /// Returns the key of a plain container's request for an address.
 pub fn attach_request(machine: &str, request: &str) -> String {
     format!("{}attach/{request}", written_by(machine))
+}
+
+/// Returns the key of the list of a machine's volumes.
+pub fn inventory(machine: &str) -> String {
+    format!("{}volumes", written_by(machine))
+}
+
+/// Returns the key of a machine's report about receiving a volume.
+pub fn transfer_report(machine: &str, volume: &str) -> String {
+    format!("{}transfer/{volume}", written_by(machine))
+}
+
+/// Returns the key of a machine's report about the backups of a volume.
+pub fn backup_report(machine: &str, volume: &str) -> String {
+    format!("{}backup/{volume}", written_by(machine))
 }

@@ -8,7 +8,7 @@ mod replica;
 
 pub use feed::{Batch, Entry, Feed};
 pub use machine::MachineStore;
-pub use replica::{Assignments, KeyedMesh, Mesh, Replica, Table};
+pub use replica::{Assignments, KeyedMesh, Mesh, Replica, Table, VolumeTable};
 
 /// The maximum number of operations in one transaction. etcd allows 128.
 pub const OPS_PER_TXN: usize = 120;

@@ -6,8 +6,11 @@ use kv_client::{Client, EventType, Result, Txn, op};
 use serde::de::DeserializeOwned;
 use swarm_api::TaskStatus;
 use swarm_api::agent::{Assignment, AttachRequest, Presence};
+use swarm_api::volumes::Volume;
 
-use crate::{Assignments, Batch, Entry, Feed, KeyedMesh, Mesh, OPS_PER_TXN, Replica, encode, keys};
+use crate::{
+    Assignments, Batch, Entry, Feed, KeyedMesh, Mesh, OPS_PER_TXN, Replica, VolumeTable, encode, keys,
+};
 
 /// Reads a machine's assignments and writes its reports. Clones share their connections.
 #[derive(Clone)]
@@ -50,6 +53,16 @@ impl MachineStore {
     /// Follows the networks of the cluster and the public keys of its nodes.
     pub fn keyed_mesh(&self) -> Replica<KeyedMesh> {
         Replica::new(Feed::new(self.client.clone(), keys::MESH))
+    }
+
+    /// Follows the volumes of the cluster.
+    pub fn volumes(&self) -> Replica<VolumeTable> {
+        Replica::new(Feed::new(self.client.clone(), keys::VOLUMES))
+    }
+
+    /// Reads the volumes of the cluster from a quorum, by id.
+    pub async fn read_volumes(&self) -> Result<BTreeMap<String, Volume>> {
+        self.records(keys::VOLUMES).await
     }
 
     /// Stores the machine's public key for encrypted networks.

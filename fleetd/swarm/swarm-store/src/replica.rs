@@ -1,9 +1,10 @@
-//! A machine's in-memory copies of two parts of the store: its own assignments, and the cluster's networks.
+//! A machine's in-memory copies of parts of the store: its own assignments, and the cluster's networks and volumes.
 
 use std::collections::BTreeMap;
 
 use swarm_api::agent::{Assignment, Grant};
 use swarm_api::mesh::{Endpoint, Frontend, Network};
+use swarm_api::volumes::Volume;
 
 use crate::{Entry, Feed};
 
@@ -98,5 +99,19 @@ impl Table for KeyedMesh {
             Some(machine) => entry.apply_to(&mut self.public_keys, machine),
             None => self.mesh.apply(entry),
         }
+    }
+}
+
+/// The volumes of the whole cluster.
+#[derive(Clone, Debug, Default, PartialEq)]
+#[non_exhaustive]
+pub struct VolumeTable {
+    /// The records, by id.
+    pub volumes: BTreeMap<String, Volume>,
+}
+
+impl Table for VolumeTable {
+    fn apply(&mut self, entry: &Entry) {
+        entry.apply_to(&mut self.volumes, &entry.key);
     }
 }
