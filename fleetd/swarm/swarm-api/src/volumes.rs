@@ -28,13 +28,16 @@ pub struct Volume {
     pub machine: String,
     /// That machine's host name, which messages need even after the machine was removed.
     pub hostname: String,
+    /// The id of the machine that held the data before the latest change of `machine`.
+    pub moved_from: String,
     /// Grows with each transfer. A directory with a lower generation is superseded.
     pub generation: u64,
     pub origin: Origin,
     pub created_at: Timestamp,
     /// The names of the services that mount the volume. While there are any, the engine does not remove it.
     pub users: BTreeSet<String>,
-    /// Whether the volume belongs to a service that keeps a volume of this name on each machine.
+    /// Whether the volume makes sense only on its machine, because global services are its only users, or because its
+    /// name depends on the machine.
     pub per_machine: bool,
     /// The replica whose anonymous volume this is.
     pub replica: Option<Replica>,
@@ -176,6 +179,8 @@ pub struct Holding {
     pub mark: Option<Mark>,
     /// The replica whose container mounts this volume, if the volume is anonymous.
     pub replica: Option<Replica>,
+    /// The id of the task whose container created the anonymous volume.
+    pub task_id: String,
     pub labels: Labels,
     pub options: Labels,
 }
