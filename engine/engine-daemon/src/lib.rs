@@ -15,6 +15,7 @@ mod archive;
 mod attach;
 mod build;
 mod build_bases;
+mod cluster_volumes;
 mod compat_delay;
 mod connect;
 mod container;
@@ -101,6 +102,8 @@ pub struct Daemon {
     was_swarm_manager: std::sync::atomic::AtomicBool,
     containers: containers::Containers,
     volumes: Arc<Volumes>,
+    /// Signals that a volume may have been set aside, or a staging directory discarded.
+    volumes_to_sweep: tokio::sync::Notify,
     store: Store,
     build_cache: Arc<engine_build::solve::Cache>,
     runtime: Runtime,
@@ -160,6 +163,7 @@ impl Daemon {
             was_swarm_manager: false.into(),
             containers: containers::Containers::default(),
             volumes: Arc::new(volumes),
+            volumes_to_sweep: tokio::sync::Notify::new(),
             build_cache: build::open_cache(&store, root, builder),
             store,
             runtime,
@@ -203,6 +207,7 @@ impl Daemon {
         daemon.clone().guard_firewall();
         daemon.clone().watch_backends();
         daemon.clone().forget_stale_connections();
+        daemon.clone().sweep_volumes();
         Ok(daemon)
     }
 

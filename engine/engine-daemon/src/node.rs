@@ -21,12 +21,17 @@ impl Daemon {
         })
     }
 
-    /// Removes all swarm networks, even if running containers are connected to them.
+    /// Removes all swarm networks, even if running containers are connected to them. Also lets users remove the
+    /// volumes that the swarm's services used.
     pub fn leave_swarm_networks(self: &Arc<Self>) -> BoxFuture<'_, Result<()>> {
         Box::pin(async move {
             self.networks.are_up().await;
             let daemon = self.clone();
-            blocking(move || daemon.clear_swarm_networks()).await
+            blocking(move || {
+                let lapsed = daemon.lapse_volume_claims();
+                daemon.clear_swarm_networks().and(lapsed)
+            })
+            .await
         })
     }
 

@@ -19,6 +19,11 @@ impl Daemon {
         self.volumes.references(name)
     }
 
+    /// Whether neither a container nor a service refers to a volume.
+    pub fn is_volume_unused(&self, name: &str) -> bool {
+        self.volumes.references(name).is_empty() && self.volumes.services(name).is_empty()
+    }
+
     /// Creates a volume unless its name exists. Returns the volume and whether it is new.
     pub fn create_volume(&self, wanted: Volume) -> Result<(Volume, bool)> {
         self.create_volume_for(wanted, None)
@@ -37,7 +42,7 @@ impl Daemon {
         Ok((volume, new))
     }
 
-    /// Removes a volume that no container mounts. With `force`, a missing volume is not an error.
+    /// Removes a volume that no container or service uses. With `force`, a missing volume is not an error.
     pub fn remove_volume<'a>(&'a self, name: &'a str, force: bool) -> BoxFuture<'a, Result<()>> {
         Box::pin(async move {
             self.finish_removals(|record| record.mounts.iter().any(|m| m.is_volume() && m.name == name))
@@ -51,14 +56,14 @@ impl Daemon {
         })
     }
 
-    /// Removes the volumes that `wanted` selects and that no container mounts. Returns their names and the bytes freed.
-    /// Blocking.
+    /// Removes the volumes that `wanted` selects and that no container or service uses. Returns their names and the
+    /// bytes freed. Blocking.
     pub fn prune_volumes(&self, wanted: &dyn Fn(&Volume) -> bool) -> (Vec<String>, u64) {
         let mut gone = Vec::new();
         let mut freed = 0;
         for volume in self.volumes.list() {
             // This check only avoids measuring volumes that will be kept. `remove_unused` makes the final decision.
-            if !wanted(&volume) || !self.users_of_volume(&volume.name).is_empty() {
+            if !wanted(&volume) || !self.is_volume_unused(&volume.name) {
                 continue;
             }
             let size = self.volumes.size(&volume);
@@ -86,7 +91,7 @@ impl Daemon {
         }
     }
 
-    fn emit_volume(&self, action: &str, name: &str) {
+    pub(crate) fn emit_volume(&self, action: &str, name: &str) {
         self.events.emit("volume", action, name, attributes([("driver", "local")]));
     }
 }

@@ -4,6 +4,8 @@
 //! The table of volumes also lists the containers that refer to each volume. A volume can therefore be looked up and
 //! referenced in one atomic step. Likewise, one atomic step checks that a volume is unused and removes it.
 
+mod cluster;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -13,12 +15,14 @@ use engine_core::timestamp::{self, Nanos};
 use engine_core::{Error, mounts};
 use engine_host::{clock, random};
 use engine_image::dirfd::remove_tree;
+use engine_node_api::volumes::{Claim, Mark};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use crate::durable;
 pub use crate::volume_mounts::VolumeMountError;
 use crate::volume_mounts::VolumeMounts;
+pub use cluster::Changed;
 
 /// A volume.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -75,6 +79,8 @@ struct Table {
     /// Records which containers mount which volumes, as (volume name, container ID) pairs. A container counts whether
     /// it is running, stopped or still being created.
     references: BTreeSet<(String, String)>,
+    /// The marks of the volumes that users have removed, oldest first.
+    removed: Vec<Mark>,
 }
 
 impl Table {
@@ -87,6 +93,8 @@ impl Table {
 #[derive(Default)]
 struct Entry {
     volume: Volume,
+    /// The claim of the cluster that the volume belongs to.
+    claim: Option<Claim>,
     /// The container that the volume was created for. Rolling back that container's creation also removes the volume.
     /// If another request names the volume, this field is cleared, so that the volume survives the rollback.
     created_for: Option<String>,
@@ -97,12 +105,16 @@ impl Volumes {
     /// Reads all volumes and removes those whose creation was interrupted.
     pub fn open(root: PathBuf) -> io::Result<Volumes> {
         fs::create_dir_all(&root)?;
-        let mut all = Table::default();
+        let mut all = Table { removed: cluster::read_removed(&root), ..Table::default() };
         for entry in fs::read_dir(&root)? {
             let dir = entry?.path();
+            if dir.ends_with(cluster::DIRECTORY) {
+                continue;
+            }
             match durable::read::<Volume>(&dir.join("volume.json")) {
                 Ok(Some(volume)) => {
-                    all.entries.insert(volume.name.clone(), Entry { volume, ..Entry::default() });
+                    let claim = cluster::read_claim(&dir);
+                    all.entries.insert(volume.name.clone(), Entry { volume, claim, ..Entry::default() });
                 }
                 // A directory without `volume.json` is left over from an interrupted creation or removal.
                 Ok(None) => remove_tree(&dir)?,
@@ -250,17 +262,23 @@ impl Volumes {
         fill()
     }
 
-    /// Removes a volume like [`Volumes::remove`], but reports a conflict if a container refers to it. If `wanted`
-    /// returns false for the volume, it is reported as not found.
+    /// Removes a volume like [`Volumes::remove`], but reports a conflict if a service or a container refers to it. If
+    /// `wanted` returns false for the volume, it is reported as not found.
     pub fn remove_unused(&self, name: &str, wanted: &dyn Fn(&Volume) -> bool) -> Result<(), Error> {
-        let all = self.table();
+        let mut all = self.table();
         if !all.entries.get(name).is_some_and(|entry| wanted(&entry.volume)) {
             return Err(VolumeError::Missing(name.to_owned()).into());
+        }
+        if let Some(claim) = all.claim(name).filter(|claim| !claim.users.is_empty()) {
+            let noun = if claim.users.len() == 1 { "service" } else { "services" };
+            let services = Vec::from_iter(claim.users.iter().cloned()).join(", ");
+            return Err(Error::conflict(format!("remove {name}: volume is in use by the {noun} {services}")));
         }
         let containers = all.containers_of(name).join(", ");
         if !containers.is_empty() {
             return Err(Error::conflict(format!("remove {name}: volume is in use - [{containers}]")));
         }
+        self.note_removal(&mut all, name);
         Ok(self.erase(all, name)?)
     }
 

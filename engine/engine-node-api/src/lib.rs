@@ -4,19 +4,23 @@
 //! | --- | --- | --- |
 //! | `PUT /_node/networks` | [`Networks`] | [`NetworkErrors`] |
 //! | `PUT /_node/keys` | [`encryption::PublicKeys`] | this node's public key, or `null` |
-//! | `DELETE /_node/networks` | | removes all swarm networks after the machine has left its swarm |
+//! | `DELETE /_node/networks` | | removes all swarm networks, and lets all claims to volumes lapse, after the machine has left its swarm |
 //! | `POST /_node/drain` | | removes this machine's tasks from its load balancers |
 //! | `POST /_node/close` | | makes the routing mesh refuse new connections on this machine |
 //! | `GET /_node/attachments` | | a line of [`Attachments`] now and after each change |
 //! | `PUT /_node/containers/{id}/files` | a list of [`File`] | mounts the files at the container's next start |
 //! | `GET /_node/ports` | | a list of [`IngressPort`] |
+//! | `GET /_node/volumes` | | [`volumes::Holdings`] |
+//! | `POST /_node/volumes` | [`volumes::Change`] | performs the change |
+//! | `PUT /_node/staging/{name}` | | the path of a directory that can be installed as a volume |
 //!
 //! The agent sends the keys whenever they change. While any network is encrypted, it also sends the keys after each
 //! change of the networks. The effects of `drain` and `close` last until the next `PUT /_node/networks`.
 //!
-//! Each message carries the complete state, so either side may restart at any time.
+//! Each message carries the complete state or can be repeated, so either side may restart at any time.
 
 pub mod encryption;
+pub mod volumes;
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};

@@ -15,6 +15,7 @@ const ALLOWED: &[&str] = &[
     "engine/engine-cli/src/cp.rs",
     "engine/engine-daemon/src/staging.rs",
     "engine/engine-data/src/volumes.rs",
+    "engine/engine-data/src/volumes/cluster.rs",
     "engine/engine-image/src/store/",
     "engine/engine-shim/src/log.rs",
     "fleetd/cluster/swarm-node/src/restore/pending.rs",

@@ -71,3 +71,21 @@ pub(super) async fn ports(d: &Arc<Daemon>, call: &mut Call<'_>) -> ApiResult {
     let ports = blocking(move || Ok(daemon.ingress_ports())).await?;
     call.ok_json(&ports).await
 }
+
+pub(super) async fn volumes(d: &Arc<Daemon>, call: &mut Call<'_>) -> ApiResult {
+    let daemon = d.clone();
+    let holdings = blocking(move || daemon.volume_holdings()).await?;
+    call.ok_json(&holdings).await
+}
+
+pub(super) async fn change_volume(d: &Arc<Daemon>, call: &mut Call<'_>) -> ApiResult {
+    d.change_volume(body(call).await?).await?;
+    call.empty(StatusCode::NO_CONTENT).await
+}
+
+pub(super) async fn stage_volume(d: &Arc<Daemon>, call: &mut Call<'_>, name: &str) -> ApiResult {
+    let daemon = d.clone();
+    let name = name.to_owned();
+    let path = blocking(move || daemon.stage_volume(&name)).await?;
+    call.ok_json(&path).await
+}

@@ -53,7 +53,7 @@ pub(super) async fn list(d: &Arc<Daemon>, call: &mut Call<'_>) -> ApiResult {
         .into_iter()
         .filter(|v| {
             let labels = v.labels.clone().unwrap_or_default();
-            dangling.is_none_or(|wanted| d.users_of_volume(&v.name).is_empty() == wanted)
+            dangling.is_none_or(|wanted| d.is_volume_unused(&v.name) == wanted)
                 && filters.any("driver", |x| x == "local")
                 && filters.matches_name("name", &[&v.name])
                 && filters.labels("label", &labels)
