@@ -4,6 +4,7 @@
 //! store ── assignments ──▶ one runner per task ── Docker API ──▶ engine
 //!       ◀─ reports, presence ─┘
 //!       ── mesh ─────────▶ network ◀── engine-node-api ──▶ engine
+//!       ◀─ volumes ──────▶ volumes ◀── engine-node-api ──▶ engine
 //! ```
 //!
 //! The agent stores nothing. It acts only on what it has read from both the store and the engine, so an outage of
@@ -19,6 +20,7 @@ mod presence;
 mod reports;
 mod reserved;
 mod task;
+pub mod volumes;
 
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
@@ -83,6 +85,7 @@ struct Agent {
     networks: watch::Sender<network::Applied>,
     reports: reports::Reports,
     images: images::Images,
+    volumes: volumes::Volumes,
     starts: Semaphore,
 }
 
@@ -103,6 +106,7 @@ pub async fn run_with_ttl(config: Config, client: kv_client::Client, ttl: Durati
         networks: watch::Sender::default(),
         reports: reports::Reports::default(),
         images: images::Images::default(),
+        volumes: volumes::Volumes::default(),
         starts: Semaphore::new(PARALLEL_STARTS),
         config,
     });
@@ -111,6 +115,7 @@ pub async fn run_with_ttl(config: Config, client: kv_client::Client, ttl: Durati
         follow_assignments(&agent),
         agent.reports.send_to(&agent.store),
         network::run(&agent),
+        volumes::run(&agent, &client),
         task::supervise(&agent),
     );
 }
@@ -127,8 +132,8 @@ pub async fn is_registered(machine: &str, client: &kv_client::Client) -> kv_clie
     Ok(presence::stored(machine, client).await?.is_some())
 }
 
-/// Removes the containers of all tasks and all swarm networks from the engine. Call it after [`run`] was dropped.
-/// Continues after a failure, and returns the first error.
+/// Removes the containers of all tasks and all swarm networks from the engine, and releases its volumes. Call it after
+/// [`run`] was dropped. Continues after a failure, and returns the first error.
 pub async fn leave(engine_socket: &Path) -> Result<(), EngineError> {
     /// The stop timeout. It is short because any task that still runs has already been replaced.
     const GRACE_SECONDS: u64 = 2;

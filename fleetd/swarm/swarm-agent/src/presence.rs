@@ -58,6 +58,11 @@ pub(crate) async fn keep(agent: &Agent, client: &Client) {
         retry(|| stored(&agent.config.machine, client)),
         timeout(RETRY, reserved::count(&agent.engine)),
     );
+    if previous.is_none() {
+        // The leader should know a new node's volumes before it places tasks there. A slow engine must not keep the node
+        // out of the swarm, so the result is ignored.
+        let _ = timeout(RECHECK, agent.volumes.is_reported.subscribe().wait_for(|it| *it)).await;
+    }
     let (total, totals) = watch::channel(counted.ok().and_then(Result::ok).unwrap_or_default());
     // Use the description that the previous agent announced until the engine answers.
     let (latest, changes) = watch::channel(previous);

@@ -19,6 +19,7 @@ use super::create;
 use super::plan::{self, Phase, Step};
 use crate::container::Container;
 use crate::engine::{EngineError, Result, invalid};
+use crate::volumes::{self, Moment};
 use crate::{Agent, DRAIN, RETRY, images, network, retry};
 
 /// How long to retry fetching a secret from the managers before the task fails.
@@ -123,9 +124,16 @@ impl Runner {
             let image = &assignment.container.image;
             let auth = &assignment.registry_auth;
             let pull_error = agent.images.ensure(&agent.engine, image, auth).await?;
-            Ok((pull_error, network::wait_for(agent, assignment).await?))
+            let networks = network::wait_for(agent, assignment).await?;
+            volumes::admit(agent, assignment, Moment::Create).await?;
+            // The container of a task that was replaced could create a volume that has left this machine.
+            let is_stale = volumes::has_named(assignment) && !self.is_current(assignment).await;
+            Ok((!is_stale).then_some((pull_error, networks)))
         };
-        let Some((pull_error, networks)) = self.unless_cancelled(prepare).await? else { return Ok(()) };
+        let Some((pull_error, networks)) = self.unless_cancelled(prepare).await?.flatten() else {
+            sleep(RETRY).await;
+            return Ok(());
+        };
         let message = &mut self.status.message;
         message.truncate(message.find(plan::LOCAL_IMAGE).unwrap_or(message.len()));
         message.extend(pull_error.map(|error| format!("{}{error}", plan::LOCAL_IMAGE)));
@@ -151,10 +159,10 @@ impl Runner {
             for file in &assignment.files {
                 files.push(self.fetch(file).await?);
             }
+            volumes::admit(agent, assignment, Moment::Start).await?;
             let permit = agent.starts.acquire().await;
-            // The watch may be behind: a machine that was cut off must not start a task that was replaced.
-            let current = retry(|| agent.store.assignment(&self.task)).await;
-            Ok(current.filter(|current| current.desired == assignment.desired).map(|_| (files, permit)))
+            // A machine that was cut off must not start a task that was replaced.
+            Ok(self.is_current(assignment).await.then_some((files, permit)))
         };
         let Some((files, _permit)) = self.unless_cancelled(prepare).await?.flatten() else {
             sleep(RETRY).await;
@@ -172,6 +180,12 @@ impl Runner {
             }
             other => other.map(drop),
         }
+    }
+
+    /// Returns whether a quorum confirms the assignment, which came from a watch that may be behind.
+    async fn is_current(&self, assignment: &Assignment) -> bool {
+        let current = retry(|| self.agent.store.assignment(&self.task)).await;
+        current.is_some_and(|current| current.desired == assignment.desired)
     }
 
     /// Returns whether an earlier task of the same slot is still stopping on this machine. The agent must check this

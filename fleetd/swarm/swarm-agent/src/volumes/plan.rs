@@ -1,0 +1,109 @@
+//! Decides the changes that bring the engine's volumes in line with the cluster's records. This module does no I/O.
+
+use std::collections::BTreeSet;
+
+use engine_node_api::volumes::{Change, Claim, Held, Holdings, Mark};
+use swarm_api::volumes::{Origin, Phase, Transfer, Volume};
+
+use super::Records;
+
+const STAGING_PREFIX: &str = "transfer-";
+
+/// What one machine knows about volumes.
+pub(super) struct View<'a> {
+    pub(super) machine: &'a str,
+    pub(super) records: &'a Records,
+    pub(super) holdings: &'a Holdings,
+}
+
+impl View<'_> {
+    /// Returns the records of this machine's volumes.
+    pub(super) fn own(&self) -> impl Iterator<Item = &Volume> {
+        self.records.values().filter(|volume| volume.machine == self.machine)
+    }
+}
+
+pub(super) fn mark(volume: &Volume) -> Mark {
+    Mark::new(&volume.id, volume.generation)
+}
+
+pub(super) fn phase(volume: &Volume) -> Option<Phase> {
+    volume.transfer.as_ref().map(|transfer| transfer.phase)
+}
+
+/// Returns the changes, which do not depend on each other.
+pub(super) fn changes(view: &View<'_>) -> Vec<Change> {
+    let mut changes = Vec::from_iter(view.own().filter_map(|volume| take_over(view, volume)));
+    let taken: BTreeSet<String> = changes.iter().filter_map(Change::volume).map(str::to_owned).collect();
+    for (name, held) in view.holdings.volumes.iter().filter(|(name, _)| !taken.contains(*name)) {
+        changes.extend(held.claim.as_ref().and_then(|claim| follow_record(view, name, claim)));
+    }
+    for removed in &view.holdings.removed {
+        if !view.own().any(|volume| mark(volume) == *removed) {
+            changes.push(Change::ForgetRemoval { mark: removed.clone() });
+        }
+    }
+    let needed: BTreeSet<String> = view.records.values().filter_map(|it| needed_staging(view, it)).collect();
+    for staging in view.holdings.staging.difference(&needed) {
+        if staging.starts_with(STAGING_PREFIX) {
+            changes.push(Change::DeleteStaging { staging: staging.clone() });
+        }
+    }
+    changes
+}
+
+/// Returns the change that gives a record of this machine its directory, if it lacks one and may get one.
+fn take_over(view: &View<'_>, volume: &Volume) -> Option<Change> {
+    let name = volume.name.clone();
+    let held = view.holdings.volumes.get(&name);
+    if held.and_then(Held::mark) == Some(&mark(volume)) {
+        return None;
+    }
+    let claim = Claim::new(mark(volume), volume.users.clone());
+    if let Some(transfer) = volume.transfer.as_ref().filter(|it| it.phase == Phase::Installing) {
+        return Some(Change::Install {
+            name,
+            staging: staging_name(transfer, volume),
+            claim,
+            labels: volume.labels.clone(),
+            is_anonymous: volume.replica.is_some(),
+        });
+    }
+    match &held?.claim {
+        None if matches!(volume.origin, Origin::New | Origin::Adopted) => Some(Change::Claim { name, claim }),
+        // A user has made the cluster forget the volume, so that its services start on an empty one. That cannot be
+        // concluded from a claim of an earlier membership, which the leader may just not have seen in time.
+        Some(old) if volume.origin == Origin::New && !old.has_lapsed => {
+            let is_forgotten = !view.records.contains_key(&old.mark.id);
+            is_forgotten.then(|| Change::SetAside { name, mark: old.mark.clone() })
+        }
+        _ => None,
+    }
+}
+
+/// Returns the change that a marked directory needs because its record has changed or is gone.
+fn follow_record(view: &View<'_>, name: &str, claim: &Claim) -> Option<Change> {
+    let name = name.to_owned();
+    let mut wanted = claim.clone();
+    match view.records.get(&claim.mark.id) {
+        Some(volume) if volume.machine == view.machine => {
+            wanted = Claim::new(claim.mark.clone(), volume.users.clone());
+        }
+        // The old copy stays as it is until the other machine has installed the new one.
+        Some(volume) if volume.generation > claim.mark.generation => {
+            let is_superseded = phase(volume) != Some(Phase::Installing);
+            return is_superseded.then(|| Change::SetAside { name, mark: claim.mark.clone() });
+        }
+        _ => wanted.users.clear(),
+    }
+    (wanted != *claim).then_some(Change::Claim { name, claim: wanted })
+}
+
+fn needed_staging(view: &View<'_>, volume: &Volume) -> Option<String> {
+    let transfer = volume.transfer.as_ref()?;
+    (transfer.to == view.machine && transfer.phase != Phase::Failed).then(|| staging_name(transfer, volume))
+}
+
+fn staging_name(transfer: &Transfer, volume: &Volume) -> String {
+    format!("{STAGING_PREFIX}{}-{}", transfer.id, volume.id)
+}
