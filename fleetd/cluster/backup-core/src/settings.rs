@@ -22,6 +22,10 @@ pub struct Settings {
     /// How many backups stay on each manager, and in the bucket.
     pub keep: usize,
     pub upload: Option<Upload>,
+    /// A bucket from which volumes are restored, and which is never written to. A cluster that rehearses a restore has
+    /// this instead of `upload`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub source: Option<Bucket>,
 }
 
 /// Where encrypted backups go, and who can read them.
@@ -31,6 +35,10 @@ pub struct Upload {
     pub bucket: Bucket,
     /// The age public key for which backups are encrypted.
     pub recipient: String,
+    /// Whether volumes are uploaded too. Settings from releases up to 0.5.0 lack this field, so their volumes stay on
+    /// the machines until an administrator decides otherwise.
+    #[serde(default)]
+    pub volumes: bool,
 }
 
 /// A location at an S3 provider, with its credentials.
@@ -55,7 +63,7 @@ pub struct Location {
 
 impl Default for Settings {
     fn default() -> Self {
-        Self { every: Duration::from_hours(12), keep: 14, upload: None }
+        Self { every: Duration::from_hours(12), keep: 14, upload: None, source: None }
     }
 }
 
@@ -68,14 +76,34 @@ impl Settings {
         if !(1..=MAX_KEPT).contains(&self.keep) {
             return Err(format!("the number of backups to keep must be from 1 to {MAX_KEPT}"));
         }
-        self.upload.as_ref().map_or(Ok(()), Upload::check)
+        match (&self.upload, &self.source) {
+            (Some(_), Some(_)) => {
+                Err("a cluster can either upload to a bucket or only read one, but not both".into())
+            }
+            (Some(upload), None) => upload.check(),
+            (None, Some(source)) => source.check(),
+            (None, None) => Ok(()),
+        }
+    }
+
+    /// Returns the bucket from which volumes are restored.
+    #[must_use]
+    pub fn readable_bucket(&self) -> Option<&Bucket> {
+        self.upload.as_ref().map(|upload| &upload.bucket).or(self.source.as_ref())
+    }
+
+    /// Returns whether the machines back up their volumes.
+    #[must_use]
+    pub fn uploads_volumes(&self) -> bool {
+        self.upload.as_ref().is_some_and(|upload| upload.volumes)
     }
 }
 
 impl Upload {
-    /// Creates the upload settings. Fails if `bucket` is invalid, or if `recipient` does not look like a public key.
+    /// Creates the settings for uploading the store and the volumes. Fails if `bucket` is invalid, or if `recipient`
+    /// does not look like a public key.
     pub fn new(bucket: Bucket, recipient: &str) -> Result<Self, String> {
-        let upload = Self { bucket, recipient: recipient.to_owned() };
+        let upload = Self { bucket, recipient: recipient.to_owned(), volumes: true };
         upload.check()?;
         Ok(upload)
     }
@@ -241,6 +269,17 @@ mod tests {
         for text in ["b/p", "s3://", "s3:///p", "s3://b//p", "s3://b/../c", "s3://b/a b", "s3://b?x"] {
             assert!(text.parse::<Location>().is_err(), "{text}");
         }
+    }
+
+    #[test]
+    fn only_a_new_upload_includes_volumes_and_a_source_excludes_uploads() {
+        let bucket = Bucket::new("s3://b".parse().unwrap(), "id".into(), "sesame".into());
+        let upload = Upload::new(bucket.clone(), "age1x").unwrap();
+        let settings = Settings { upload: Some(upload), ..Settings::default() };
+        assert!(settings.uploads_volumes());
+        let earlier = serde_json::to_string(&settings).unwrap().replace(r#","volumes":true"#, "");
+        assert!(!serde_json::from_str::<Settings>(&earlier).unwrap().uploads_volumes());
+        assert!(Settings { source: Some(bucket), ..settings }.check().is_err());
     }
 
     #[test]

@@ -7,6 +7,7 @@
 mod calls;
 mod client;
 mod request;
+mod volume_backups;
 
 pub use client::{Client, Error};
 pub use request::Request;

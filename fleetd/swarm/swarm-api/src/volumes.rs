@@ -212,6 +212,20 @@ pub struct BackupReport {
     pub last: Option<Backup>,
     /// Why the latest attempt failed. A success clears it.
     pub error: String,
+    /// Whether an administrator has requested a backup that has not ended yet.
+    pub is_requested: bool,
+}
+
+/// A volume that has backups in the cluster's bucket, as `GET /fleet/v1/volume-backups` lists it.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct SavedVolume {
+    /// The record at the time of the newest backup.
+    #[serde(flatten)]
+    pub volume: Volume,
+    /// Whether the cluster lacks the password of the backups, because another cluster made them.
+    pub is_locked: bool,
 }
 
 /// A volume as `GET /fleet/v1/volumes` lists it.
