@@ -1,0 +1,76 @@
+//! Snapshots, each of which names the root of one backup.
+
+use serde::{Deserialize, Serialize};
+use time::OffsetDateTime;
+
+use crate::error::{Error, Result};
+use crate::repository::Kind;
+use crate::{Id, Repository};
+
+/// The name of the backed-up directory within a snapshot. The directory is an entry of the snapshot's root, and not the
+/// root itself, because a root has no owner or mode.
+pub(crate) const TOP: &str = "_data";
+
+/// One backup.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Snapshot {
+    #[serde(skip)]
+    pub id: Id,
+    /// The instant whose data the backup holds.
+    #[serde(with = "time::serde::rfc3339")]
+    pub time: OffsetDateTime,
+    pub(crate) tree: Id,
+    #[serde(default)]
+    pub(crate) paths: Vec<String>,
+    /// The name of the [`Writer`](crate::Writer) that made the backup.
+    #[serde(default, rename = "hostname")]
+    pub writer: String,
+    #[serde(default)]
+    pub(crate) summary: Summary,
+}
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Summary {
+    pub(crate) total_files_processed: u64,
+    pub(crate) total_bytes_processed: u64,
+    /// Our own addition, which restic ignores.
+    pub(crate) total_bytes_allocated: u64,
+}
+
+impl Snapshot {
+    /// Returns the total size of the files.
+    #[must_use]
+    pub fn bytes(&self) -> u64 {
+        self.summary.total_bytes_processed
+    }
+
+    /// Returns the disk space that the files used, which does not count their holes.
+    #[must_use]
+    pub fn allocated_bytes(&self) -> u64 {
+        self.summary.total_bytes_allocated
+    }
+}
+
+impl Repository<'_> {
+    /// Reads one snapshot.
+    pub fn snapshot(&self, id: Id) -> Result<Snapshot> {
+        let snapshot = self.read_document(Kind::Snapshot, id)?.ok_or(Error::NoSnapshot(id))?;
+        Ok(Snapshot { id, ..snapshot })
+    }
+
+    /// Lists the snapshots, the oldest first. A damaged one is logged and left out, so that it does not hide the others.
+    pub fn snapshots(&self) -> Result<Vec<Snapshot>> {
+        let mut snapshots = Vec::new();
+        self.read_documents(Kind::Snapshot, |id, read| {
+            match read {
+                Err(error @ Error::Damaged(_)) => tracing::warn!(%error, "snapshot skipped"),
+                read => snapshots.extend(read?.map(|snapshot| Snapshot { id, ..snapshot })),
+            }
+            Ok(())
+        })?;
+        snapshots.sort_by_key(|snapshot| snapshot.time);
+        Ok(snapshots)
+    }
+}
