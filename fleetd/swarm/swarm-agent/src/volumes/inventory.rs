@@ -20,8 +20,11 @@ pub(super) fn of(holdings: &Holdings) -> Inventory {
     for (name, held) in &holdings.volumes {
         let mut holding = Holding::default();
         holding.mark = held.mark().map(mark);
-        if held.is_anonymous {
-            holding.replica = replicas.remove(name.as_str());
+        if held.is_anonymous
+            && let Some((replica, task)) = replicas.remove(name.as_str())
+        {
+            holding.replica = Some(replica);
+            holding.task_id = task.to_owned();
         }
         if encode(&held.labels).len() <= LABELS_LIMIT {
             holding.labels.clone_from(&held.labels);
@@ -45,23 +48,24 @@ pub(super) fn of(holdings: &Holdings) -> Inventory {
     inventory
 }
 
-/// Returns the replicas by the names of their volumes. A slot's stopped containers may each have a volume at the same
-/// path, but only the container that ran last has the replica's data.
-fn replicas(mounts: &[TaskMount]) -> BTreeMap<&str, Replica> {
+/// Returns replicas and their tasks' ids, by the names of their volumes. A slot's stopped containers may each have a
+/// volume at the same path, but only the container that ran last has the replica's data.
+fn replicas(mounts: &[TaskMount]) -> BTreeMap<&str, (Replica, &str)> {
     let mut mounts = Vec::from_iter(mounts);
     mounts.sort_by_key(|mount| (mount.started, mount.created));
     let mut latest = BTreeMap::new();
     for mount in mounts {
         let slot = mount.container.rsplit('.').nth(1).unwrap_or_default();
-        latest.insert((&mount.service_id, slot, &mount.target), mount.volume.as_str());
+        latest.insert((&mount.service_id, slot, &mount.target), mount);
     }
     let mut replicas = BTreeMap::new();
-    for ((service_id, slot, target), volume) in latest {
+    for ((service_id, slot, target), mount) in latest {
         let mut replica = Replica::default();
         replica.service_id.clone_from(service_id);
         replica.slot = slot.to_owned();
         replica.target.clone_from(target);
-        replicas.insert(volume, replica);
+        let task = mount.container.rsplit('.').next().unwrap_or_default();
+        replicas.insert(mount.volume.as_str(), (replica, task));
     }
     replicas
 }

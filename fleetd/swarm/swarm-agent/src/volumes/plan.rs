@@ -94,6 +94,11 @@ fn follow_record(view: &View<'_>, name: &str, claim: &Claim) -> Option<Change> {
             let is_superseded = phase(volume) != Some(Phase::Installing);
             return is_superseded.then(|| Change::SetAside { name, mark: claim.mark.clone() });
         }
+        // This machine was removed while it installed the volume, and the cluster went back to the older copy. The next
+        // transfer to this machine may have the same generation, and must not find its work done.
+        Some(volume) if needed_staging(view, volume).is_some() => {
+            return Some(Change::SetAside { name, mark: claim.mark.clone() });
+        }
         _ => wanted.users.clear(),
     }
     (wanted != *claim).then_some(Change::Claim { name, claim: wanted })

@@ -115,6 +115,7 @@ fn the_target_installs_its_staging_directory_or_deletes_it() {
     let staged = parse(json!({ "staging": ["backup-v", "transfer-t-v"] }));
     let at = |phase, machine| record(json!({ "machine": machine, "transfer": transfer(phase, "here") }));
     assert_eq!(planned(&at("finishing", "there"), &staged), "");
+    assert_eq!(planned(&at("copying", "there"), &marked("v", 3)), "set aside v");
     assert_eq!(planned(&at("installing", "here"), &staged), "install transfer-t-v");
     assert_eq!(planned(&at("installing", "here"), &marked("v", 1)), "install transfer-t-v");
     assert_eq!(planned(&at("installing", "here"), &marked("v", 2)), "");
@@ -158,6 +159,7 @@ fn the_inventory_has_each_replicas_last_volume_and_no_password() {
     })));
     assert_eq!(Vec::from_iter(inventory.volumes.keys()), ["last", "share"]);
     assert_eq!(inventory.volumes["last"].replica.as_ref().unwrap().slot, "1");
+    assert_eq!(inventory.volumes["last"].task_id, "last");
     assert_eq!(inventory.volumes["share"].options["o"], "addr=nas");
 }
 
