@@ -138,8 +138,9 @@ pub const ROWS: &[Row] = &[
     no_user(Api::Fleet, "register, renew the certificate and leave as a machine",
         "GET /swarm-node/ready /swarm-node/cluster-images
          POST join/renew /swarm-node/register /swarm-node/leave").and_workers(),
-    no_user(Api::Fleet, "the secrets of another machine's tasks; requests from managers to nodes",
-        "GET /swarm-node/data/*/* /swarm-node/machine-images /swarm-node/**"),
+    no_user(Api::Fleet, "the secrets of another machine's tasks, and the files of its volumes; requests from managers to nodes",
+        "GET /swarm-node/data/*/* /swarm-node/machine-images /swarm-node/**
+         POST /swarm-node/volumes/*/*/*"),
     row(Api::Store, Read, "read the keys that no rule closes; leases without closed keys; members, status and metrics",
         "GET /version /health /livez /livez/* /readyz /readyz/* /metrics /debug/vars
              /v2/keys/** /v2/members /v2/members/leader /v2/machines /v2/stats/* /v2/auth/enable /v1/clusters/*

@@ -51,7 +51,16 @@ impl<'a> PeerRequest<'a> {
 
     /// Sends the request. Reading the response body fails if the connection breaks.
     pub(crate) async fn open(self, identity: Identity) -> anyhow::Result<Response<Incoming>> {
-        tokio::time::timeout(LIMIT, exchange(self, identity)).await.context("it does not answer")?
+        self.open_within(LIMIT, identity).await
+    }
+
+    /// Sends the request like [`open`](Self::open), with another timeout for the head of the response.
+    pub(crate) async fn open_within(
+        self,
+        limit: Duration,
+        identity: Identity,
+    ) -> anyhow::Result<Response<Incoming>> {
+        tokio::time::timeout(limit, exchange(self, identity)).await.context("it does not answer")?
     }
 }
 

@@ -11,7 +11,7 @@ use super::api_error::{ApiError, api_error, body_of};
 use super::membership::LONGEST_BODY;
 use super::reply::{self, Reply};
 use super::{Api, Role};
-use crate::swarm::{Node, PEER_PATH};
+use crate::swarm::{COPY_PATH, Node, PEER_PATH};
 
 impl Api {
     /// Attaches the machine's swarm node to the API, until the node is dropped.
@@ -35,7 +35,9 @@ impl Api {
             api_error(StatusCode::SERVICE_UNAVAILABLE, "this machine does not serve swarm mode")
         })?;
         let (head, body) = request.into_parts();
-        let body = body_of(Request::new(body), LONGEST_BODY).await?;
+        let longest =
+            if head.uri.path().starts_with(COPY_PATH) { volume_copy::LONGEST_REQUEST } else { LONGEST_BODY };
+        let body = body_of(Request::new(body), longest).await?;
         Ok(node.answer_peer(id, *role, Request::from_parts(head, body)).await)
     }
 

@@ -13,6 +13,7 @@
 //! | `duties` | performs the managers' recurring work |
 //! | `endpoint` | serves one Docker API for all nodes |
 //! | `tasks` | runs the agent, and stops or keeps the swarm tasks at shutdown |
+//! | `volumes` | moves, backs up and restores the data of volumes |
 //!
 //! After `docker swarm init` or `join`, a node is standalone: the engine runs fleetd, and fleetd runs kvd. fleetd and
 //! kvd survive if the engine is killed. They stop if the engine is stopped, so nothing is orphaned and an upgrade
@@ -35,6 +36,7 @@ mod settings;
 mod socket;
 pub(crate) mod standalone;
 mod tasks;
+mod volumes;
 
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
@@ -52,6 +54,7 @@ use crate::api::Api;
 use error::{Error, Result};
 use membership::Membership;
 pub(crate) use peers::PEER_PATH;
+pub(crate) use volumes::COPY_PATH;
 
 /// How long a store member keeps running after it has been removed. The store changes its set of voters only after the
 /// removal, and that change still needs the removed member's vote.
@@ -128,7 +131,12 @@ impl Node {
             self.membership.api.until_not_a_worker().await;
             tokio::join!(self.control.follow(), self.perform_duties());
         };
-        tokio::join!(self.membership.cluster.watch(&self.changed), self.follow_managers(), manage);
+        tokio::join!(
+            self.membership.cluster.watch(&self.changed),
+            self.follow_managers(),
+            self.receive_volumes(),
+            manage
+        );
     }
 
     async fn follow_managers(&self) {

@@ -8,6 +8,7 @@
 //! | `GET data/TASK/ID` | the task's node | a manager | fetch a secret or config |
 //! | `GET cluster-images` | a worker | a manager | list the cluster's protected images |
 //! | `GET machine-images` | a manager | any node | list the node's protected images |
+//! | `POST volumes/ID/TRANSFER/STEP` | the node that a volume moves to | the volume's node | list or fetch its files |
 //! | any other `GET` | a manager | any node | fetch logs |
 //!
 //! A protected image is an image that users with the role `deploy` may not replace.
@@ -60,6 +61,9 @@ impl Node {
             ("GET", ["data", task, id]) => {
                 let data = self.control.secret_for(caller, task, id).await?;
                 Ok(with_body(StatusCode::OK, "application/octet-stream", Full::new(data).boxed()))
+            }
+            ("POST", ["volumes", id, transfer, step]) => {
+                Box::pin(self.serve_volume(caller, [id, transfer, step], request.body().clone())).await
             }
             ("GET", ["cluster-images"]) => Ok(json(&Box::pin(self.images_of_cluster()).await?)),
             ("GET", ["machine-images"]) => {

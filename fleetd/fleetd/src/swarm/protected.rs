@@ -25,7 +25,7 @@ use super::{Membership, Node};
 use crate::access::{docker, kubernetes};
 use crate::api::peer::PeerRequest;
 
-const TASK_LABEL: &str = "com.docker.swarm.task.id";
+pub(super) const TASK_LABEL: &str = "com.docker.swarm.task.id";
 /// The unit directories that only systemd has. Our supervisor does not read them.
 const SYSTEMD_UNIT_DIRS: [&str; 5] = [
     "/etc/systemd/system.attached",

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use kv_client::{Client, EventType, Result, Txn, op};
+use kv_client::{Client, EventType, Result, Txn, compare, op};
 use serde::de::DeserializeOwned;
 use swarm_api::TaskStatus;
 use swarm_api::agent::{Assignment, AttachRequest, Presence};
-use swarm_api::volumes::Volume;
+use swarm_api::volumes::{TransferReport, Volume};
 
 use crate::{
     Assignments, Batch, Entry, Feed, KeyedMesh, Mesh, OPS_PER_TXN, Replica, VolumeTable, encode, keys,
@@ -65,6 +65,40 @@ impl MachineStore {
         self.records(keys::VOLUMES).await
     }
 
+    /// Reports on a step of a volume's transfer. Returns false, and stores nothing, if the step is over: its result is
+    /// already stored, or the volume's record has another step. A write that is still under way from an earlier call,
+    /// or from an earlier process, cannot take effect after this one.
+    pub async fn report_transfer(&self, volume: &str, report: &TransferReport) -> Result<bool> {
+        let key = keys::transfer_report(&self.machine, volume);
+        let is_this_step = |transfer: &str, step| transfer == report.transfer && step == report.step;
+        loop {
+            let (stored, revision) = self.read::<TransferReport>(&key).await?;
+            let has_result = stored
+                .is_some_and(|it| is_this_step(&it.transfer, it.step) && (it.is_done || it.is_hopeless));
+            let (record, _) = self.read::<Volume>(&format!("{}{volume}", keys::VOLUMES)).await?;
+            let transfer = record.and_then(|record| record.transfer);
+            if has_result || !transfer.is_some_and(|it| is_this_step(&it.id, it.step)) {
+                return Ok(false);
+            }
+            let unchanged = Txn::new().when([compare::modified_at(key.clone(), revision)]);
+            if self.client.txn(unchanged.then([op::put(key.clone(), encode(report))])).await?.succeeded {
+                return Ok(true);
+            }
+        }
+    }
+
+    /// Deletes this machine's reports on the transfers of the volumes whose ids `has_ended` selects.
+    pub async fn delete_transfer_reports(&self, has_ended: impl Fn(&str) -> bool) -> Result<()> {
+        let prefix = keys::transfer_report(&self.machine, "");
+        for pair in self.client.get_prefix(prefix.clone()).await?.kvs {
+            if has_ended(&String::from_utf8_lossy(&pair.key[prefix.len()..])) {
+                let unchanged = Txn::new().when([compare::modified_at(pair.key.clone(), pair.mod_revision)]);
+                self.client.txn(unchanged.then([op::delete(pair.key)])).await?;
+            }
+        }
+        Ok(())
+    }
+
     /// Stores the machine's public key for encrypted networks.
     pub async fn announce_key(&self, key: &str) -> Result<()> {
         self.client.put(keys::announced_key(&self.machine), encode(&key)).await.map(drop)
@@ -108,6 +142,12 @@ impl MachineStore {
     /// This machine's requests, by key.
     pub async fn attach_requests(&self) -> Result<BTreeMap<String, AttachRequest>> {
         self.records(&keys::attach_request(&self.machine, "")).await
+    }
+
+    /// Reads one record, and the revision of its last change, which is 0 if the key does not exist.
+    async fn read<T: DeserializeOwned>(&self, key: &str) -> Result<(Option<T>, i64)> {
+        let pair = self.client.get(key.to_owned()).await?;
+        Ok(pair.map_or((None, 0), |pair| (Entry::new("", &pair, EventType::Put).record(), pair.mod_revision)))
     }
 
     async fn records<T: DeserializeOwned>(&self, prefix: &str) -> Result<BTreeMap<String, T>> {

@@ -1,0 +1,27 @@
+//! A machine's part in moving, backing up and restoring the cluster's volumes. `swarm_api::volumes` has the records,
+//! the leader advances the phases of a transfer, and the agent installs the directory that a transfer has filled.
+//!
+//! | module | job |
+//! | --- | --- |
+//! | `receiver` | follows the records, and runs one task for each transfer to this machine |
+//! | `transfer` | performs and reports one step of a transfer |
+//! | `pull` | copies a volume from its machine |
+//! | `source` | serves a volume to the machine that receives it |
+//!
+//! The tests are in `tests/swarm-tests`.
+
+mod pull;
+mod receiver;
+mod source;
+mod transfer;
+
+use swarm_store::MachineStore;
+
+use super::Node;
+pub(crate) use source::COPY_PATH;
+
+impl Node {
+    fn machine_store(&self) -> MachineStore {
+        MachineStore::new(self.membership.cluster.client().clone(), self.machine())
+    }
+}
