@@ -43,6 +43,8 @@ pub struct Container {
     pub(crate) attachers: super::attach::Attachers,
     /// The number of out-of-memory events of the current run that have been reported to clients.
     pub(crate) shortages: AtomicU64,
+    /// How often the container was paused or resumed.
+    pub(crate) pauses: AtomicU64,
     /// The handle that aborts the health check of the running program.
     pub(crate) health_task: Mutex<Option<tokio::task::AbortHandle>>,
 }
@@ -64,6 +66,7 @@ impl Container {
             removal_waiters: super::compat_delay::RemovalWaiters::default(),
             attachers: super::attach::Attachers::default(),
             shortages: AtomicU64::new(0),
+            pauses: AtomicU64::new(0),
             health_task: Mutex::default(),
         }
     }

@@ -36,11 +36,18 @@ impl Daemon {
         loop {
             let delay = container.record().probe_delay(check, clock::now());
             tokio::time::sleep(delay).await;
+            let pauses = container.pauses.load(Ordering::Relaxed);
             if container.record().state.is_paused() {
                 continue;
             }
             let begun = clock::now();
             let (code, output) = self.probe_once(container, check, health::timeout(check)).await;
+            // A pause also freezes the probe, so its failure says nothing about the program.
+            let was_paused =
+                container.pauses.load(Ordering::Relaxed) != pauses || container.record().state.is_paused();
+            if code != 0 && was_paused {
+                continue;
+            }
             let result = HealthResult {
                 start: timestamp::rfc3339(begun),
                 end: timestamp::rfc3339(clock::now()),

@@ -90,6 +90,7 @@ impl Daemon {
             let _lock = container.lifecycle.lock().await;
             container.record().check_pause(paused)?;
             let program = container.running_program()?;
+            container.pauses.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
             if paused {
                 program.pause().await?
             } else {
