@@ -145,6 +145,7 @@ async fn start_session(
         // This task does not wait for the check of the store's format, so that a manager can list its backups while the
         // store is down.
         session.agents.spawn(crate::backups::keep(api.clone()));
+        session.agents.spawn(node.clone().back_up_volumes());
         // The follower stops with the agents, so that a machine that leaves does not react to its own removal.
         session.agents.spawn(follower.run(node, role_changed));
     } else {

@@ -122,12 +122,12 @@ pub const ROWS: &[Row] = &[
     row(Api::Fleet, Admin, "change units and machines; tokens, users, the audit log; the dashboard's containers and keys",
         "GET join/tokens metrics/readings access/users access/removed access/audit backups/settings
              /dashboard/api/console/* /dashboard/api/engine/** /dashboard/api/keys /dashboard/api/key
-             /dashboard/api/watch
+             /dashboard/api/watch volume-backups volumes/*/backups volumes/*/backup-password
          POST join/tokens/worker/rotate join/tokens/manager/rotate
-              join/invitations access/users access/removed access/notes access/login backups
+              join/invitations access/users access/removed access/notes access/login backups volumes/*/backup
               /dashboard/api/machine/*/start /dashboard/api/machine/*/resume /dashboard/api/engine/**
          PUT units/* rollouts/* machines/* drain/* autoscale/* addresses/* backups/settings updates/status/*
-             /dashboard/api/key
+             volumes/*/backup-password /dashboard/api/key
          PATCH machines
          DELETE units/* machines/* drain/* autoscale/* addresses/* updates/lock/* updates/rejected/* access/users/*
                 /dashboard/api/key /dashboard/api/engine/**"),
@@ -140,7 +140,7 @@ pub const ROWS: &[Row] = &[
          POST join/renew /swarm-node/register /swarm-node/leave").and_workers(),
     no_user(Api::Fleet, "the secrets of another machine's tasks, and the files of its volumes; requests from managers to nodes",
         "GET /swarm-node/data/*/* /swarm-node/machine-images /swarm-node/**
-         POST /swarm-node/volumes/*/*/*"),
+         POST /swarm-node/volumes/*/*/* /swarm-node/volume-backups"),
     row(Api::Store, Read, "read the keys that no rule closes; leases without closed keys; members, status and metrics",
         "GET /version /health /livez /livez/* /readyz /readyz/* /metrics /debug/vars
              /v2/keys/** /v2/members /v2/members/leader /v2/machines /v2/stats/* /v2/auth/enable /v1/clusters/*

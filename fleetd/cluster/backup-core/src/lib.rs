@@ -14,6 +14,7 @@ pub mod report;
 pub mod retention;
 pub mod schedule;
 mod settings;
+pub mod volumes;
 
 pub use settings::{Bucket, Location, Settings, Upload, format_every, parse_every};
 
@@ -22,5 +23,7 @@ pub const SETTINGS_KEY: &str = "/_rmachine/backup/settings";
 /// The store key that holds the uploader id. The leader creates this key, and a restore does not copy it from the
 /// backup.
 pub const UPLOADER_KEY: &str = "/_rmachine/backup/uploader";
+/// The prefix of the store keys that hold the sealed passwords of another cluster's backups, by volume id.
+pub const VOLUME_PASSWORDS: &str = "/_rmachine/backup/volume-password/";
 /// Where a manager keeps its backups.
 pub const DIRECTORY: &str = "/var/lib/fleet/backups";

@@ -30,6 +30,13 @@ impl Key {
         Self { bytes: tag.as_ref().try_into().expect("SHA-256 has 32 bytes") }
     }
 
+    /// Returns a secret for one purpose, which does not reveal this key.
+    #[must_use]
+    pub fn derive(&self, purpose: &str) -> [u8; 32] {
+        let tag = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, &self.bytes), purpose.as_bytes());
+        tag.as_ref().try_into().expect("SHA-256 has 32 bytes")
+    }
+
     /// Parses an unlock key in Docker's text format.
     #[must_use]
     pub fn parse(text: &str) -> Option<Self> {

@@ -1,10 +1,11 @@
 //! Serves `backups`, an extension to fleet's API. Its routes report on this manager's backups, request a new backup,
-//! and read or change the cluster's backup settings.
+//! and read or change the cluster's backup settings. The routes for the backups of volumes begin here too.
 
 use std::time::Duration;
 
 use anyhow::anyhow;
 use backup_core::{SETTINGS_KEY, Settings};
+use backup_store::s3::S3;
 use fleet_join::CertificateRole;
 use fleet_registry::RegistryError;
 use http::{Method, Request, StatusCode};
@@ -16,11 +17,40 @@ use super::reply::{self, Reply};
 use super::{Api, Role};
 use crate::backups::{self, upload};
 
+const ONLY_ON_MANAGERS: &str = "backups are taken by the running managers of an rmachine cluster";
 const MAX_BODY: usize = 16 << 10;
 /// The timeout for probing a bucket, which is shorter than rmachine's timeout for the response.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(15);
 
+/// Returns whether a path below fleet's base is one of the routes for the backups of volumes.
+pub(super) fn is_about_volumes(inside: &str) -> bool {
+    matches!(
+        segments(inside)[..],
+        ["volume-backups"] | ["volumes", _, "backup" | "backups" | "backup-password"]
+    )
+}
+
+fn segments(inside: &str) -> Vec<&str> {
+    inside.trim_start_matches('/').split('/').collect()
+}
+
 impl Api {
+    pub(super) async fn volume_backups(
+        &self,
+        inside: &str,
+        role: &Role,
+        request: Request<Incoming>,
+    ) -> Result<Reply, ApiError> {
+        if *role != Role::Known(CertificateRole::Admin) {
+            return Err(api_error(StatusCode::FORBIDDEN, "only an administrator may manage backups"));
+        }
+        let (Some(_), Some(node)) = (self.backups.get(), self.node()) else {
+            return Err(api_error(StatusCode::SERVICE_UNAVAILABLE, ONLY_ON_MANAGERS));
+        };
+        let method = request.method().clone();
+        Ok(node.answer_about_backups(&method, &segments(inside), body_of(request, MAX_BODY).await?).await)
+    }
+
     pub(super) async fn backups(
         &self,
         item: Option<&str>,
@@ -28,8 +58,7 @@ impl Api {
         request: Request<Incoming>,
     ) -> Result<Reply, ApiError> {
         let Some(own) = self.backups.get() else {
-            let message = "backups are taken by the running managers of an rmachine cluster";
-            return Err(api_error(StatusCode::SERVICE_UNAVAILABLE, message));
+            return Err(api_error(StatusCode::SERVICE_UNAVAILABLE, ONLY_ON_MANAGERS));
         };
         match (request.method(), item) {
             (&Method::GET, None) => Ok(reply::json(&own.report())),
@@ -62,6 +91,14 @@ impl Api {
             let location = &target.bucket.location;
             warning =
                 outcome.map_err(|error| refusal(format!("the managers cannot use {location}: {error:#}")))?;
+        }
+        if let Some(source) = &settings.source {
+            let list = async { S3::new(source)?.list().await };
+            let outcome = tokio::time::timeout(PROBE_TIMEOUT, list).await;
+            let outcome = outcome.unwrap_or_else(|_| Err(anyhow!("the server does not answer")));
+            outcome.map_err(|error| {
+                refusal(format!("the managers cannot read {}: {error:#}", source.location))
+            })?;
         }
         self.registry
             .client()

@@ -361,6 +361,9 @@ impl Api {
         if inside.is_empty() {
             return Err(api_error(StatusCode::METHOD_NOT_ALLOWED, ""));
         }
+        if backups::is_about_volumes(inside) {
+            return self.volume_backups(inside, role, request).await;
+        }
         let mut parts = inside.trim_start_matches('/').splitn(2, '/');
         let resource = parts.next().unwrap_or_default();
         let item = parts.next();

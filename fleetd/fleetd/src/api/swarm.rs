@@ -11,7 +11,7 @@ use super::api_error::{ApiError, api_error, body_of};
 use super::membership::LONGEST_BODY;
 use super::reply::{self, Reply};
 use super::{Api, Role};
-use crate::swarm::{COPY_PATH, Node, PEER_PATH};
+use crate::swarm::{BACKUP_PATH, COPY_PATH, Node, PEER_PATH};
 
 impl Api {
     /// Attaches the machine's swarm node to the API, until the node is dropped.
@@ -34,6 +34,9 @@ impl Api {
         let node = self.node().ok_or_else(|| {
             api_error(StatusCode::SERVICE_UNAVAILABLE, "this machine does not serve swarm mode")
         })?;
+        if request.method() == Method::POST && request.uri().path() == BACKUP_PATH {
+            return Ok(node.answer_backup_call(id, *role, request).await);
+        }
         let (head, body) = request.into_parts();
         let longest =
             if head.uri.path().starts_with(COPY_PATH) { volume_copy::LONGEST_REQUEST } else { LONGEST_BODY };

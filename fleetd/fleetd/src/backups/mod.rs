@@ -194,7 +194,7 @@ impl Backups {
     }
 }
 
-fn machine_uptime() -> Option<Duration> {
+pub(crate) fn machine_uptime() -> Option<Duration> {
     let text = std::fs::read_to_string("/proc/uptime").ok()?;
     text.split_once('.')?.0.parse().ok().map(Duration::from_secs)
 }

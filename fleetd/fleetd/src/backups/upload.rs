@@ -99,7 +99,8 @@ fn check_owner(backups: &[Backup], record: &Record, location: &Location) -> Resu
     Ok(())
 }
 
-async fn uploader(api: &Api) -> Result<String> {
+/// Returns the cluster's uploader id, and creates it if necessary.
+pub(crate) async fn uploader(api: &Api) -> Result<String> {
     let client = api.registry.client();
     let create = op::put(UPLOADER_KEY, format!("{:.8}", swarm_node::new_id()));
     client.txn(Txn::new().when([compare::absent(UPLOADER_KEY)]).then([create])).await?;

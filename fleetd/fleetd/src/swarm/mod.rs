@@ -54,7 +54,7 @@ use crate::api::Api;
 use error::{Error, Result};
 use membership::Membership;
 pub(crate) use peers::PEER_PATH;
-pub(crate) use volumes::COPY_PATH;
+pub(crate) use volumes::{BACKUP_PATH, COPY_PATH};
 
 /// How long a store member keeps running after it has been removed. The store changes its set of voters only after the
 /// removal, and that change still needs the removed member's vote.
@@ -103,6 +103,7 @@ pub(crate) struct Node {
     /// The time at which the store first showed this node's agent as unregistered. It is `None` while the agent is
     /// registered or the store does not answer.
     unregistered_since: Mutex<Option<Instant>>,
+    volume_backups: volumes::VolumeBackups,
 }
 
 impl Node {
@@ -120,6 +121,7 @@ impl Node {
             removed,
             lacks_default_port,
             unregistered_since,
+            volume_backups: volumes::VolumeBackups::default(),
         });
         api.attach(&node);
         node

@@ -9,6 +9,7 @@
 //! | `GET cluster-images` | a worker | a manager | list the cluster's protected images |
 //! | `GET machine-images` | a manager | any node | list the node's protected images |
 //! | `POST volumes/ID/TRANSFER/STEP` | the node that a volume moves to | the volume's node | list or fetch its files |
+//! | `POST volume-backups` | a node that holds or receives a volume | a manager | use its backups; see `volumes::backups` |
 //! | any other `GET` | a manager | any node | fetch logs |
 //!
 //! A protected image is an image that users with the role `deploy` may not replace.

@@ -57,6 +57,7 @@ pub(super) const TABLE: &[(&str, Rule)] = &[
     (SETTINGS, Rule::Backup),
     (backup_core::SETTINGS_KEY, Rule::Backup),
     (backup_core::UPLOADER_KEY, Rule::Backup),
+    (backup_core::VOLUME_PASSWORDS, Rule::Both),
     // Written by each machine. A worker sends its report only once, and neither its role nor the CA can be changed
     // while that report is missing.
     (REPORTS, Rule::Both),

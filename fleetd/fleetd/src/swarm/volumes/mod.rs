@@ -7,9 +7,11 @@
 //! | `transfer` | performs and reports one step of a transfer |
 //! | `pull` | copies a volume from its machine |
 //! | `source` | serves a volume to the machine that receives it |
+//! | `backups` | backs up this machine's volumes, and restores backups |
 //!
 //! The tests are in `tests/swarm-tests`.
 
+mod backups;
 mod pull;
 mod receiver;
 mod source;
@@ -18,6 +20,8 @@ mod transfer;
 use swarm_store::MachineStore;
 
 use super::Node;
+pub(crate) use backups::BACKUP_PATH;
+pub(super) use backups::VolumeBackups;
 pub(crate) use source::COPY_PATH;
 
 impl Node {

@@ -146,8 +146,17 @@ impl Step {
     }
 
     async fn restore(&self, backup: &BackupSource) -> Result<(), AttemptError> {
-        let message = format!("this release cannot restore the backup {}", backup.backup.snapshot);
-        Err(AttemptError { message, is_hopeless: true })
+        let staging = Arc::clone(&self.staging).lock_owned().await;
+        let directory = self.staging_directory().await?;
+        let node = Arc::clone(&self.node);
+        let backup = backup.clone();
+        let progress = self.progress.clone();
+        // The task outlives a step that is dropped, and holds the lock until it has stopped writing.
+        let restore = tokio::spawn(async move {
+            let _staging = staging;
+            node.restore_into(&backup, &directory, progress).await
+        });
+        restore.await.map_err(AttemptError::temporary)?
     }
 
     pub(super) async fn staging_directory(&self) -> Result<PathBuf, AttemptError> {

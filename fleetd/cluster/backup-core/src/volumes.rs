@@ -1,0 +1,71 @@
+//! Decides which volumes are backed up together, how long their containers may be paused, and which backups expire.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use crate::names::Backup;
+use crate::retention;
+
+/// The label with which a container sets how long a backup may pause it.
+pub const MAX_PAUSE_LABEL: &str = "rmachine.backup.max-pause";
+const DEFAULT_MAX_PAUSE: Duration = Duration::from_secs(30);
+const LONGEST_PAUSE: Duration = Duration::from_hours(1);
+
+/// Returns the names of the volumes that must be copied at the same instant as `name`, including itself. `mounts` has
+/// the volumes of each container. A database that has its tables in one volume and its log in another needs both.
+#[must_use]
+pub fn together_with<'a>(name: &'a str, mounts: &[BTreeSet<&'a str>]) -> BTreeSet<&'a str> {
+    let mut group = BTreeSet::from([name]);
+    while let Some(more) = mounts.iter().find(|it| !it.is_disjoint(&group) && !it.is_subset(&group)) {
+        group.extend(more);
+    }
+    group
+}
+
+/// Returns the longest pause that all containers allow, given the value of [`MAX_PAUSE_LABEL`] for each of them.
+pub fn max_pause<'a>(labels: impl IntoIterator<Item = Option<&'a str>>) -> Result<Duration, String> {
+    let mut limit = LONGEST_PAUSE;
+    for label in labels {
+        limit = limit.min(label.map_or(Ok(DEFAULT_MAX_PAUSE), parse_pause)?);
+    }
+    Ok(limit)
+}
+
+fn parse_pause(text: &str) -> Result<Duration, String> {
+    go_duration::parse(text).ok().filter(|it| !it.is_zero() && *it <= LONGEST_PAUSE).ok_or_else(|| {
+        format!("`{text:.40}` is not a valid value for the label {MAX_PAUSE_LABEL}: write a time up to 1h, such as `2m`")
+    })
+}
+
+/// Returns the snapshots to forget once the snapshot `new` is complete. `snapshots` is sorted from oldest to newest.
+#[must_use]
+pub fn expired(snapshots: Vec<String>, new: &str, keep: usize) -> Vec<String> {
+    let backups: Vec<_> = snapshots.into_iter().map(|name| Backup { time: 0, name, size: 0 }).collect();
+    retention::expired(&backups, new, keep, u64::MAX).into_iter().map(|it| it.name.clone()).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_shared_volume_joins_the_volumes_of_two_containers() {
+        let mounts = [["c", "d"], ["x", "y"], ["b", "c"], ["a", "b"]].map(BTreeSet::from);
+        assert_eq!(together_with("a", &mounts), BTreeSet::from(["a", "b", "c", "d"]));
+        assert_eq!(together_with("unused", &mounts), BTreeSet::from(["unused"]));
+    }
+
+    #[test]
+    fn the_strictest_container_limits_the_pause() {
+        assert_eq!(max_pause([Some("5m"), Some("2m")]), Ok(Duration::from_mins(2)));
+        assert_eq!(max_pause([Some("5m"), None]), Ok(DEFAULT_MAX_PAUSE));
+        for text in ["", "0", "2", "-1s", "2h"] {
+            assert!(max_pause([Some(text)]).is_err(), "{text}");
+        }
+    }
+
+    #[test]
+    fn the_new_snapshot_stays_even_if_the_clock_was_set_back() {
+        assert_eq!(expired(["new", "b", "c"].map(String::from).into(), "new", 2), ["b"]);
+    }
+}

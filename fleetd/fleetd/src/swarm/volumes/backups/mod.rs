@@ -1,0 +1,81 @@
+//! Backs up the volumes that this machine holds, and restores backups for transfers.
+//!
+//! ```text
+//! volume ── copy, pause, copy the rest ──▶ staging ── restic's format ──▶ a manager ──▶ bucket
+//! ```
+//!
+//! | module | runs on | job |
+//! | --- | --- | --- |
+//! | `holder` | the volume's machine | decides when to back up, and reports the outcomes |
+//! | `job`, `staging`, `pause` | the volume's machine | take one backup |
+//! | `restore` | the receiving machine | fills a transfer's directory |
+//! | `calls`, `storage` | both | reach a repository through a manager |
+//! | `gateway` | a manager | checks those calls against the volumes' records, and performs them |
+//! | `bucket`, `admin` | a manager | open repositories, and serve the administrator's routes |
+//!
+//! Only managers have the bucket's credentials. A machine gets the password and the objects of a repository only while
+//! it holds or receives that volume. The story `volume_backups::` in `tests/swarm-tests` covers these modules.
+
+mod admin;
+mod bucket;
+mod calls;
+mod gateway;
+mod holder;
+mod job;
+mod pause;
+mod restore;
+mod staging;
+mod storage;
+
+pub(crate) use calls::BACKUP_PATH;
+use swarm_api::Timestamp;
+use swarm_api::volumes::Backup;
+use tokio::sync::Semaphore;
+use volume_copy::Progress;
+
+use crate::swarm::error::{Error, status};
+
+/// The status of an error that neither another attempt nor another manager can mend.
+const REFUSED: u16 = 422;
+
+/// What the parts of one node share.
+pub(in crate::swarm) struct VolumeBackups {
+    holder: holder::Holder,
+    /// Limits the bytes of other machines' uploads that a manager holds in memory.
+    upload_memory: Semaphore,
+}
+
+impl Default for VolumeBackups {
+    fn default() -> Self {
+        Self { holder: holder::Holder::default(), upload_memory: Semaphore::new(restic_format::MAX_OBJECT) }
+    }
+}
+
+/// Ends blocking work when the future that waits for it is dropped.
+struct CancelOnDrop(Progress);
+
+impl Drop for CancelOnDrop {
+    fn drop(&mut self) {
+        self.0.cancel();
+    }
+}
+
+fn refusal(message: impl std::fmt::Display) -> Error {
+    status(REFUSED, message)
+}
+
+fn has_status(error: &Error, code: u16) -> bool {
+    error.downcast_ref::<swarm_api::ApiError>().is_some_and(|error| error.status == code)
+}
+
+fn now() -> Timestamp {
+    std::time::SystemTime::now().into()
+}
+
+fn backup_of(snapshot: &restic_format::Snapshot) -> Backup {
+    let mut backup = Backup::default();
+    backup.snapshot = snapshot.id.to_string();
+    backup.time = std::time::SystemTime::from(snapshot.time).into();
+    backup.bytes = snapshot.bytes();
+    backup
+}
