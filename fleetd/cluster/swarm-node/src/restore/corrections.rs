@@ -14,7 +14,7 @@ use kv_snapshot::Snapshot;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
-use super::keys::{self, HOMES, MEMBERS, NODES, REVOKED, Rule};
+use super::keys::{self, FORGOTTEN_VOLUMES, HOMES, MACHINE_REPORTS, MEMBERS, NODES, REVOKED, Rule, VOLUMES};
 use super::{Origin, Testimony};
 use crate::cluster::{MANAGERS, RECORD, ROLES, ROOTS};
 use crate::record::Record;
@@ -109,8 +109,15 @@ impl Admissions {
             next.copy(stored, UPLOADER_KEY);
         }
         if self.is_same_swarm(stored) {
-            // Volumes are not restored, so they are still where the present store says.
-            stored.below(HOMES).for_each(|slot| next.copy(stored, &format!("{HOMES}{slot}")));
+            next.keep_volumes(stored);
+        }
+        // A transfer of the backup's time has ended since, or has lost its machines.
+        for id in self.below(VOLUMES).filter(|id| !stored.has(VOLUMES, id)) {
+            let key = format!("{VOLUMES}{id}");
+            if let Some(Value::Object(mut volume)) = next.get(&key) {
+                volume.remove("transfer");
+                next.entries.insert(key, Value::Object(volume).to_string());
+            }
         }
         next.keep_roles(stored);
         next.keep_removals(self, present);
@@ -184,6 +191,28 @@ impl Admissions {
     pub fn is_worker(&self, id: &str) -> bool {
         let certified = || self.get::<Member>(&format!("{MEMBERS}{id}")).map(|member| member.role);
         self.get(&format!("{ROLES}{id}")).or_else(certified) == Some(MemberRole::Worker)
+    }
+
+    /// Keeps what the present store says about volumes. They are not restored with the store, so they are still there.
+    fn keep_volumes(&mut self, stored: &Self) {
+        let is_inventory = |key: &&str| key.split_once('/').is_some_and(|(_, record)| record == "volumes");
+        for key in stored.below(MACHINE_REPORTS).filter(is_inventory) {
+            self.copy(stored, &format!("{MACHINE_REPORTS}{key}"));
+        }
+        // A volume that was removed since the backup keeps its record, so that its services wait instead of starting
+        // empty, unless another volume has its name now.
+        let name = |text: &str| serde_json::from_str::<Value>(text).ok().map(|volume| volume["name"].clone());
+        let present = stored.entries.iter().filter(|(key, _)| key.starts_with(VOLUMES));
+        let names: Vec<_> = present.filter_map(|(_, text)| name(text)).collect();
+        self.entries.retain(|key, text| match key.strip_prefix(VOLUMES) {
+            Some(id) => {
+                !stored.has(FORGOTTEN_VOLUMES, id) && name(text).is_none_or(|it| !names.contains(&it))
+            }
+            None => !key.starts_with(FORGOTTEN_VOLUMES),
+        });
+        for prefix in [HOMES, VOLUMES, FORGOTTEN_VOLUMES] {
+            stored.below(prefix).for_each(|name| self.copy(stored, &format!("{prefix}{name}")));
+        }
     }
 
     /// Keeps the promotions and demotions since the backup, and the labels of nodes that the backup has never seen.

@@ -23,6 +23,9 @@ pub(super) const ONLY_WORKERS: &str = "/_coreos.com/fleet/join/only-worker/";
 pub(super) const SETTINGS: &str = "/_coreos.com/fleet/setting/";
 pub(super) const NODES: &str = "/_rmachine/swarm/state/node/";
 pub(super) const HOMES: &str = "/_rmachine/swarm/state/home/";
+pub(super) const VOLUMES: &str = "/_rmachine/swarm/state/mesh/volume/";
+pub(super) const FORGOTTEN_VOLUMES: &str = "/_rmachine/swarm/state/forgotten/";
+pub(super) const MACHINE_REPORTS: &str = "/_rmachine/swarm/state/machine/";
 const REGISTRATIONS: &str = "/_coreos.com/fleet/machine/";
 const UNIT_STATES: &str = "/_coreos.com/fleet/state/";
 
@@ -54,6 +57,9 @@ pub(super) const TABLE: &[(&str, Rule)] = &[
     (ROLES, Rule::Backup),
     (NODES, Rule::Backup),
     (HOMES, Rule::Backup),
+    (VOLUMES, Rule::Backup),
+    (FORGOTTEN_VOLUMES, Rule::Backup),
+    (MACHINE_REPORTS, Rule::Backup),
     (SETTINGS, Rule::Backup),
     (backup_core::SETTINGS_KEY, Rule::Backup),
     (backup_core::UPLOADER_KEY, Rule::Backup),

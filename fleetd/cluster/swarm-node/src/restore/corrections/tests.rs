@@ -214,6 +214,24 @@ fn volumes_are_looked_for_where_they_are_now_unless_the_machines_are_new() {
     };
     assert_eq!(homes("ours"), ["now", "now"]);
     assert_eq!(homes("new"), ["then"]);
+
+    let volume = |name: &str, machine: &str| json!({ "name": name, "machine": machine }).to_string();
+    let moving = json!({ "name": "removed", "machine": "a", "transfer": { "id": "t" } }).to_string();
+    let then = [("moved", volume("moved", "a")), ("old", volume("renewed", "a")), ("removed", moving)];
+    let now = [("moved", volume("moved", "b")), ("new", volume("renewed", "b"))];
+    let records = |volumes: &[(&str, String)]| {
+        of_swarm(
+            "ours",
+            keys(&Vec::from_iter(volumes.iter().map(|(id, text)| (VOLUMES, *id, text.as_str())))),
+        )
+    };
+    let corrected = records(&then).corrected(&present(records(&now), &[])).admissions;
+    let machines = corrected.below(VOLUMES).map(|id| {
+        let volume: Value = corrected.get(&format!("{VOLUMES}{id}")).unwrap();
+        assert!(volume["transfer"].is_null());
+        format!("{id}@{}", volume["machine"].as_str().unwrap())
+    });
+    assert_eq!(Vec::from_iter(machines), ["moved@b", "new@b", "removed@a"]);
 }
 
 #[test]
