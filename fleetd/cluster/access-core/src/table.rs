@@ -131,6 +131,9 @@ pub const ROWS: &[Row] = &[
          PATCH machines
          DELETE units/* machines/* drain/* autoscale/* addresses/* updates/lock/* updates/rejected/* access/users/*
                 /dashboard/api/key /dashboard/api/engine/**"),
+    row(Api::Fleet, Admin, "move, restore and forget volumes",
+        "POST volumes/*/move volumes/*/restore
+         DELETE volumes/* volumes/*/transfer"),
     row(Api::Fleet, Admin, "take the lock for restarts; reject a release; report to the audit log; forward a join request",
         "GET join/authority
          POST updates/v1/pre-reboot updates/v1/steady-state access/audit join

@@ -4,6 +4,8 @@ use std::io;
 
 use bytes::Bytes;
 use http::{Method, header};
+use serde_json::json;
+use swarm_api::volumes::{MoveRequest, RestoreRequest};
 
 pub(crate) const BASE: &str = fleet_api::BASE_PATHS[0];
 
@@ -50,6 +52,26 @@ impl Request {
     /// Removes a machine from the cluster.
     pub fn remove_machine(machine: &str, force: bool) -> Self {
         Self::new(Method::DELETE, &format!("/machines/{machine}{}", if force { "?force=true" } else { "" }))
+    }
+
+    /// Begins to move a volume.
+    pub fn move_volume(id: &str, request: &MoveRequest) -> Self {
+        Self::new(Method::POST, &format!("/volumes/{id}/move")).with_body(json!(request).to_string())
+    }
+
+    /// Begins to restore a backup of a volume.
+    pub fn restore_volume(id: &str, request: &RestoreRequest) -> Self {
+        Self::new(Method::POST, &format!("/volumes/{id}/restore")).with_body(json!(request).to_string())
+    }
+
+    /// Gives up a volume's move or restore.
+    pub fn cancel_transfer(id: &str) -> Self {
+        Self::new(Method::DELETE, &format!("/volumes/{id}/transfer"))
+    }
+
+    /// Deletes a volume's record.
+    pub fn forget_volume(id: &str) -> Self {
+        Self::new(Method::DELETE, &format!("/volumes/{id}"))
     }
 
     /// Builds the HTTP request. It accepts trailers, because a journal response ends with a trailer that holds the exit

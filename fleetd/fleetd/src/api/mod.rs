@@ -34,6 +34,7 @@ mod units;
 mod updates;
 pub(crate) mod usage;
 mod users;
+mod volumes;
 
 use std::sync::{Arc, OnceLock, RwLock, Weak};
 
@@ -373,19 +374,9 @@ impl Api {
             return Err(api_error(StatusCode::NOT_FOUND, ""));
         }
         let item = item.filter(|item| !item.is_empty());
-        let only_read = [
-            "discovery",
-            "why",
-            "previous",
-            "journal",
-            "status",
-            "events",
-            "metrics",
-            "health",
-            "volumes",
-            "tasks",
-        ]
-        .contains(&resource);
+        let only_read =
+            ["discovery", "why", "previous", "journal", "status", "events", "metrics", "health", "tasks"]
+                .contains(&resource);
         if only_read && request.method() != Method::GET {
             let message = "only GET supported against this resource";
             return Err(api_error(StatusCode::METHOD_NOT_ALLOWED, message));
@@ -413,7 +404,7 @@ impl Api {
             ("backups", item) => self.backups(item, role, request).await,
             ("images", None) => self.record_build(role, request).await,
             ("tasks", Some(machine)) => self.tasks_on(machine).await,
-            ("volumes", None) => self.volumes().await,
+            ("volumes", path) => Box::pin(self.volumes(path.unwrap_or_default(), request)).await,
             ("events", None) => Ok(self.events()),
             ("updates", path) => self.updates(path.unwrap_or_default(), role, request).await,
             ("drain", Some(machine)) => self.drain(machine, request.method()).await,

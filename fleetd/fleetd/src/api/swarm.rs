@@ -44,18 +44,6 @@ impl Api {
         Ok(node.answer_peer(id, *role, Request::from_parts(head, body)).await)
     }
 
-    /// `GET volumes`: lists the replicas that have left volume data behind on a node, or are waiting for their data.
-    pub(super) async fn volumes(&self) -> Result<Reply, ApiError> {
-        let node = match self.node() {
-            Some(node) if !self.signer().is_worker() => node,
-            _ => return Err(api_error(StatusCode::NOT_FOUND, "this machine is not a manager of a swarm")),
-        };
-        let report = node.control.volume_report().await;
-        let report =
-            report.map_err(|error| api_error(StatusCode::SERVICE_UNAVAILABLE, &error.to_string()))?;
-        Ok(reply::json(&report))
-    }
-
     /// Serves `GET tasks/MACHINE`. Returns the names of the swarm tasks that must still stop before the machine is
     /// drained.
     pub(super) async fn tasks_on(&self, machine: &str) -> Result<Reply, ApiError> {

@@ -1,17 +1,22 @@
 //! Translates between [`Change`]s and the keys and values of the store; `swarm_store::keys` shows the layout.
 
+use std::collections::BTreeMap;
 use std::fmt::Display;
 
 use kv_client::op;
 use kv_client::pb::RequestOp;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use swarm_core::homes::Homes;
+use swarm_core::volumes::{Catalog, DataChange};
 use swarm_core::{Change, FileKind, render};
 use swarm_store::keys::{self, MESH, STATE};
 use swarm_store::{Entry, encode};
 
 /// The prefix of [`swarm_core::homes`] below [`STATE`].
-pub(crate) const HOMES: &str = "home/";
+const HOMES: &str = "home/";
+/// The prefix of the volumes that were given up, below [`STATE`].
+const FORGOTTEN: &str = "forgotten/";
 
 /// A write to the store: a put, or a deletion if there is no value.
 pub(crate) struct Write {
@@ -112,6 +117,38 @@ pub(crate) fn change(entry: &Entry) -> Option<Change> {
         }
         _ => return None,
     })
+}
+
+/// Returns the write for a change to the records about data.
+pub(crate) fn data_write(change: &DataChange) -> Option<Write> {
+    Some(match change {
+        DataChange::Volume(id, value) => Write::new(format!("{}{id}", keys::VOLUMES), value),
+        DataChange::Forgotten(id, value) => Write::new(format!("{STATE}{FORGOTTEN}{id}"), value),
+        DataChange::Home(slot, value) => Write::new(format!("{STATE}{HOMES}{slot}"), value),
+        _ => return None,
+    })
+}
+
+/// Applies an entry of the store to the records about data, if it is one of them.
+pub(crate) fn absorb_data(entry: &Entry, homes: &mut Homes, catalog: &mut Catalog) {
+    fn set<T: DeserializeOwned>(map: &mut BTreeMap<(String, String), T>, key: [&str; 2], entry: &Entry) {
+        let key = (key[0].to_owned(), key[1].to_owned());
+        match entry.record() {
+            Some(record) => map.insert(key, record),
+            None => map.remove(&key),
+        };
+    }
+    let parts: Vec<_> = entry.key.split('/').collect();
+    match parts[..] {
+        ["home", slot] => entry.apply_to(homes, slot),
+        ["forgotten", id] => entry.apply_to(&mut catalog.forgotten, id),
+        ["mesh", "volume", id] => entry.apply_to(&mut catalog.volumes, id),
+        ["machine", ..] if is_oversized(entry) => {}
+        ["machine", machine, "volumes"] => entry.apply_to(&mut catalog.inventories, machine),
+        ["machine", machine, "transfer", id] => set(&mut catalog.transfers, [machine, id], entry),
+        ["machine", machine, "backup", id] => set(&mut catalog.backups, [machine, id], entry),
+        _ => {}
+    }
 }
 
 /// Returns whether a record written by a worker is too large. The leader copies parts of such records into its own

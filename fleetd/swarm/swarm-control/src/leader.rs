@@ -11,8 +11,8 @@ use std::time::Duration;
 
 use kv_client::{Ownership, Txn, compare, op};
 use swarm_api::{Nanos, Timestamp};
-use swarm_core::homes::HomeChanges;
 use swarm_core::placement::Holder;
+use swarm_core::volumes::DataChange;
 use swarm_core::{Change, Fleet, Inputs, Orchestrator, State};
 use swarm_store::{OPS_PER_TXN, keys};
 use tokio::sync::watch;
@@ -153,7 +153,8 @@ impl Leader {
         let fleet =
             Fleet { reserved: ledger.held_by_others(Holder::Tasks), draining: self.fleet.draining.clone() };
         let inputs = Inputs { now, fleet: &fleet, new_id: &mut new_id };
-        let (homes, plan) = self.orchestrator.plan_with_homes(&mirror.state, &mirror.homes, inputs, date);
+        let (data, plan) =
+            self.orchestrator.plan_with_volumes(&mirror.state, &mirror.homes, &mirror.catalog, inputs, date);
         let sleep = plan.wake_at.map_or(LONGEST_SLEEP, |time| Duration::from_nanos(time.0.abs_diff(now.0)));
         self.wake_at = began + sleep.min(LONGEST_SLEEP);
         // Reports that arrive meanwhile share a pass, and planning takes at most a third of a processor.
@@ -161,7 +162,7 @@ impl Leader {
         self.reserved = ledger.with(Holder::Tasks, &plan.reserved).held_by_others(Holder::Units);
         // Publish the machines' public keys first, because a starting task may need them.
         let mut all = key_batches(&mirror);
-        all.extend(batches(&mirror.state, &homes, plan.steps));
+        all.extend(batches(&mirror.state, &data, plan.steps));
         (all, mirror.serial)
     }
 
@@ -199,13 +200,15 @@ fn key_batches(mirror: &Mirror) -> Vec<Batch> {
     mirror.public_keys.changes(&mirror.state).chunks(OPS_PER_TXN).map(batch).collect()
 }
 
-fn batches(state: &State, homes: &HomeChanges, steps: Vec<Vec<Change>>) -> Vec<Batch> {
+fn batches(state: &State, data: &[Vec<DataChange>], steps: Vec<Vec<Change>>) -> Vec<Batch> {
     let mut batches = Vec::new();
     let mut batch = Batch::default();
-    let homes =
-        homes.iter().map(|(slot, home)| Write::new(format!("{}{}{slot}", keys::STATE, codec::HOMES), home));
-    let steps = steps.into_iter().map(|step| (step.iter().flat_map(codec::writes).collect(), step));
-    for (writes, step) in homes.map(|write| (vec![write], Vec::new())).chain(steps) {
+    let data = data.iter().map(|step| {
+        let has_volume = step.iter().any(|change| !matches!(change, DataChange::Home(..)));
+        (Vec::from_iter(step.iter().filter_map(codec::data_write)), Vec::new(), has_volume)
+    });
+    let steps = steps.into_iter().map(|step| (step.iter().flat_map(codec::writes).collect(), step, false));
+    for (writes, step, has_volume) in data.chain(steps) {
         let size: usize = batch.writes.iter().chain(&writes).map(Write::size).sum();
         if !batch.writes.is_empty()
             && (batch.writes.len() + writes.len() > OPS_PER_TXN || size > BYTES_PER_TXN)
@@ -213,6 +216,7 @@ fn batches(state: &State, homes: &HomeChanges, steps: Vec<Vec<Change>>) -> Vec<B
             batches.push(std::mem::take(&mut batch));
         }
         batch.writes.extend(writes);
+        batch.changes_specs |= has_volume;
         for change in &step {
             batch.allocates |=
                 matches!(change, Change::Endpoint(key, _) if !state.endpoints.contains_key(key));

@@ -11,6 +11,7 @@ mod membership;
 mod mirror;
 mod public_keys;
 mod transaction;
+mod volumes;
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;

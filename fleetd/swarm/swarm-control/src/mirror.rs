@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use swarm_core::homes::Homes;
 use swarm_core::placement::{Holder, Ledger, Reservations};
+use swarm_core::volumes::Catalog;
 use swarm_core::{Change, State};
 use swarm_store::{Batch, Entry, Feed, keys};
 
@@ -14,6 +15,7 @@ use crate::{Control, codec, events};
 pub(crate) struct Mirror {
     pub(crate) state: State,
     pub(crate) homes: Homes,
+    pub(crate) catalog: Catalog,
     /// The state contains every write up to this revision; 0 until it is loaded.
     pub(crate) revision: i64,
     /// The revision of the key [`keys::SERIAL`] in this copy of the state, or 0 if the key does not exist. Every write
@@ -64,9 +66,7 @@ impl Control {
                 entry.apply_to(&mut mirror.problems, machine);
                 self.nodes_changed.send_replace(());
             }
-            if let Some(slot) = entry.key.strip_prefix(codec::HOMES) {
-                entry.apply_to(&mut mirror.homes, slot);
-            }
+            codec::absorb_data(entry, &mut mirror.homes, &mut mirror.catalog);
             mirror.public_keys.absorb(entry);
             let Some(change) = codec::change(entry) else { continue };
             if !batch.is_snapshot

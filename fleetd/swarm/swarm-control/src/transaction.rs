@@ -8,7 +8,7 @@
 //! A store that is full accepts only deletions. A removal then deletes the serial instead of writing it.
 //!
 //! Users write rarely. Machines never touch the serial, and the leader changes it only when it writes the record of a
-//! service or a node.
+//! service, a node or a volume.
 //!
 //! Only the removal of a node takes more than one transaction. It holds that node's lock, `lock/M` below the swarm's
 //! root.
@@ -21,11 +21,13 @@ use kv_client::pb::compare::CompareResult;
 use kv_client::{ErrorKind, Txn, compare, op};
 use swarm_api::ApiError;
 use swarm_core::homes::Homes;
+use swarm_core::volumes::DataChange;
 use swarm_core::{Change, State};
 use swarm_store::{OPS_PER_TXN, keys};
 use tokio::time::Instant;
 
 use crate::codec::{self, Write};
+use crate::mirror::Mirror;
 use crate::{Control, Result};
 
 const DEADLINE: Duration = Duration::from_secs(20);
@@ -44,6 +46,14 @@ const LOCK_TTL: Duration = Duration::from_secs(10);
 pub const NO_SPACE: &str = "The swarm cannot store changes: a manager's disk is full, or the store is over its quota. \
     \"docker info\" on the managers shows which. Free space there: \"docker service rm\", \"docker volume rm\" and \
     \"docker system prune\" still work.";
+
+type DecideData<'a> = &'a mut (dyn FnMut(&Mirror) -> Result<Vec<DataChange>> + Send);
+
+/// The function that turns a user's request into writes.
+enum Decision<'a> {
+    State(&'a mut (dyn FnMut(&State) -> Result<Vec<Change>> + Send)),
+    Data(DecideData<'a>),
+}
 
 impl Control {
     /// Calls `look` with a state that reflects every acknowledged request, whichever manager served it.
@@ -93,15 +103,30 @@ impl Control {
         &self,
         decide: &mut (dyn FnMut(&State) -> Result<Vec<Change>> + Send),
     ) -> Result<()> {
+        self.write_either(Decision::State(decide)).await
+    }
+
+    /// Writes the changes to the records about data that `decide` returns, like [`Control::write`].
+    pub(crate) async fn write_data(&self, decide: DecideData<'_>) -> Result<()> {
+        self.write_either(Decision::Data(decide)).await
+    }
+
+    async fn write_either(&self, mut decision: Decision<'_>) -> Result<()> {
         self.with_deadline(async {
             loop {
                 let turn = self.writing.lock().await;
                 self.synchronise(keys::SERIAL).await?;
                 let mark = rand::random::<u64>().to_string();
-                let Some(txn) = self.prepare(decide, &mark)? else { return Ok(()) };
-                let succeeded = match self.commit(txn, &mark).await {
-                    Err(error) if error.kind() == Some(ErrorKind::NoSpace) => self.delete(decide).await?,
-                    outcome => outcome.map_err(store_error)?,
+                let txn = match &mut decision {
+                    Decision::State(decide) => self.prepare(decide, &mark)?,
+                    Decision::Data(decide) => self.prepare_data(decide, &mark)?,
+                };
+                let Some(txn) = txn else { return Ok(()) };
+                let succeeded = match (self.commit(txn, &mark).await, &mut decision) {
+                    (Err(error), Decision::State(decide)) if error.kind() == Some(ErrorKind::NoSpace) => {
+                        self.delete(decide).await?
+                    }
+                    (outcome, _) => outcome.map_err(store_error)?,
                 };
                 if succeeded {
                     return Ok(());
@@ -238,6 +263,16 @@ impl Control {
             .when(changes.iter().flat_map(vips_are_free))
             .when(changes.iter().filter_map(|change| has_no_new_endpoint(change, mirror.revision)))
             .then(changes.iter().flat_map(codec::writes).map(Write::into_op))
+            .then([op::put(keys::SERIAL, mark.to_owned())]);
+        Ok((!changes.is_empty()).then_some(txn))
+    }
+
+    fn prepare_data(&self, decide: DecideData<'_>, mark: &str) -> Result<Option<Txn>> {
+        let mirror = self.mirror.borrow();
+        let changes = decide(&mirror)?;
+        let txn = Txn::new()
+            .when([compare::modified_at(keys::SERIAL, mirror.serial)])
+            .then(changes.iter().filter_map(codec::data_write).map(Write::into_op))
             .then([op::put(keys::SERIAL, mark.to_owned())]);
         Ok((!changes.is_empty()).then_some(txn))
     }

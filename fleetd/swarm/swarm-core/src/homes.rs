@@ -8,7 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
-use swarm_api::{Task, TaskState, Timestamp};
+use swarm_api::{Task, TaskSpec, TaskState, Timestamp};
 
 use crate::placement::Constraint;
 use crate::volumes::{self, Policy};
@@ -70,11 +70,39 @@ impl Location {
         policy(state, task).sources(&task.spec).any(|source| self.volumes.contains_key(source))
     }
 
-    /// Lists the volumes for a message: `volume data`, or `volumes data, logs`.
-    pub(crate) fn volume_list(&self) -> String {
-        let names: Vec<_> = self.volumes.values().map(String::as_str).collect();
-        format!("{} {}", if names.len() == 1 { "volume" } else { "volumes" }, names.join(", "))
+    /// Returns the location on the machine to which its volumes have moved. If only some have left, it loses those.
+    fn corrected(&self, find: &impl Fn(&str, &str) -> Whereabouts) -> Self {
+        let mut location = self.clone();
+        location.volumes.retain(|_, name| find(&self.machine, name) != Whereabouts::Gone);
+        let found: Vec<_> = location.names().map(|name| find(&self.machine, name)).collect();
+        match found.first() {
+            Some(first @ Whereabouts::Moved { machine, hostname }) if found.iter().all(|it| it == first) => {
+                location.machine.clone_from(machine);
+                location.hostname.clone_from(hostname);
+            }
+            _ => location.volumes.retain(|_, name| find(&self.machine, name) == Whereabouts::Unchanged),
+        }
+        location
     }
+
+    /// The names of the volumes and directories.
+    pub(crate) fn names(&self) -> impl Iterator<Item = &String> {
+        self.volumes.values()
+    }
+
+    /// The names of those volumes that a spec mounts.
+    pub(crate) fn names_of<'l>(&'l self, spec: &'l TaskSpec) -> impl Iterator<Item = &'l String> {
+        Policy::Return.sources(spec).filter_map(|source| self.volumes.get(source))
+    }
+
+    fn volume_list(&self) -> String {
+        volume_list(&Vec::from_iter(self.names().map(String::as_str)))
+    }
+}
+
+/// Lists volumes for a message: `volume data`, or `volumes data, logs`.
+pub(crate) fn volume_list(names: &[&str]) -> String {
+    format!("{} {}", if names.len() == 1 { "volume" } else { "volumes" }, names.join(", "))
 }
 
 pub(crate) fn policy(state: &State, task: &TaskRecord) -> Policy {
@@ -120,12 +148,63 @@ fn inherited<'h>(state: &State, homes: &'h Homes, task: &TaskRecord) -> Option<&
     homes.iter().filter(is_predecessor).max_by_key(|(_, home)| home.since).map(|(_, home)| &home.present)
 }
 
-/// Whether a task of a removed service may still write to these volumes.
-pub(crate) fn is_still_in_use(state: &State, location: &Location) -> bool {
-    let on_node = state.tasks.values().filter(|task| task.machine.as_ref() == Some(&location.machine));
-    on_node
-        .filter(|task| !state.services.contains_key(&task.service_id) && state.occupies_machine(task))
-        .any(|task| Policy::Return.sources(&task.spec).any(|name| location.volumes.contains_key(name)))
+/// One volume that a replica has used on one node.
+pub(crate) struct Stay<'h> {
+    pub(crate) service_id: &'h str,
+    pub(crate) machine: &'h str,
+    pub(crate) hostname: &'h str,
+    /// The mount's source in the spec, which may be a template.
+    pub(crate) source: &'h str,
+    pub(crate) name: &'h str,
+    /// Whether the replica last ran with this volume.
+    pub(crate) is_present: bool,
+}
+
+impl Home {
+    /// The volumes that the slot has used, without its bind mounts.
+    pub(crate) fn stays(&self) -> impl Iterator<Item = Stay<'_>> {
+        let locations = self.former.iter().map(|it| (it, false)).chain([(&self.present, true)]);
+        locations.flat_map(move |(location, is_present)| {
+            let volumes = location.volumes.iter().filter(|(_, name)| !name.starts_with('/'));
+            volumes.map(move |(source, name)| Stay {
+                service_id: &self.service_id,
+                machine: &location.machine,
+                hostname: &location.hostname,
+                source,
+                name,
+                is_present,
+            })
+        })
+    }
+}
+
+pub(crate) fn stays(homes: &Homes) -> impl Iterator<Item = Stay<'_>> {
+    homes.values().flat_map(Home::stays)
+}
+
+/// What has become of a volume that a home names.
+#[derive(PartialEq)]
+pub(crate) enum Whereabouts {
+    Unchanged,
+    Moved { machine: String, hostname: String },
+    Gone,
+}
+
+/// Returns the writes that make the homes follow their volumes. `find` takes a volume's machine and name.
+pub(crate) fn corrections(homes: &Homes, find: impl Fn(&str, &str) -> Whereabouts) -> HomeChanges {
+    let mut changes = HomeChanges::new();
+    for (key, home) in homes {
+        if home.stays().all(|stay| find(stay.machine, stay.name) == Whereabouts::Unchanged) {
+            continue;
+        }
+        let mut former: Vec<_> = home.former.iter().map(|location| location.corrected(&find)).collect();
+        former.retain(|location| !location.volumes.is_empty());
+        let present = home.present.corrected(&find);
+        // Without its present volumes the replica starts afresh, and not on older data.
+        let is_kept = !present.volumes.is_empty();
+        changes.insert(key.clone(), is_kept.then(|| Home { present, former, ..home.clone() }));
+    }
+    changes
 }
 
 /// Returns the writes that update each slot's home to the node where its task now runs.
@@ -217,8 +296,15 @@ pub fn render_task(state: &State, homes: &Homes, task: &TaskRecord) -> Task {
 /// Returns messages about the slots' data, keyed by `SERVICE.SLOT`. A slot gets a message if it has left data behind,
 /// or if it has data but is still waiting for a node.
 pub fn notes(state: &State, homes: &Homes) -> BTreeMap<String, String> {
+    notes_with(state, homes, &|task| location(state, homes, task).is_some())
+}
+
+/// Tells whether a task's data restricts where it runs.
+type IsBound<'a> = &'a dyn Fn(&TaskRecord) -> bool;
+
+fn notes_with(state: &State, homes: &Homes, is_bound: IsBound<'_>) -> BTreeMap<String, String> {
     let note = |task: &TaskRecord| {
-        if is_waiting(state, homes, task) {
+        if is_waiting(task, is_bound) {
             return Some(task.status.err.clone());
         }
         left_behind(state, homes, task)
@@ -239,15 +325,20 @@ pub struct Report {
 
 /// Returns the [`notes`], together with the facts that commands need for their warnings.
 pub fn report(state: &State, homes: &Homes) -> Report {
-    let mut report = Report { notes: notes(state, homes), waiting: BTreeSet::new(), drains: BTreeMap::new() };
+    report_with(state, homes, &|task| location(state, homes, task).is_some())
+}
+
+pub(crate) fn report_with(state: &State, homes: &Homes, is_bound: IsBound<'_>) -> Report {
+    let notes = notes_with(state, homes, is_bound);
+    let mut report = Report { notes, waiting: BTreeSet::new(), drains: BTreeMap::new() };
     for spec in state.services.values().map(|service| &service.spec) {
         report.notes.extend(volumes::advice(spec).map(|advice| (spec.name.clone(), advice)));
     }
     for task in state.tasks.values().filter(|task| task.is_live()) {
-        let Some(location) = location(state, homes, task) else { continue };
-        if is_waiting(state, homes, task) {
+        if is_waiting(task, is_bound) {
             report.waiting.insert(key(task));
         }
+        let Some(location) = location(state, homes, task) else { continue };
         let fate = if policy(state, task).waits() { "stops until it can return to" } else { "moves without" };
         let message = format!("{} {fate} its {}", key(task), location.volume_list());
         report.drains.entry(location.machine.clone()).or_default().push(message);
@@ -255,7 +346,7 @@ pub fn report(state: &State, homes: &Homes) -> Report {
     report
 }
 
-fn is_waiting(state: &State, homes: &Homes, task: &TaskRecord) -> bool {
+fn is_waiting(task: &TaskRecord, is_bound: IsBound<'_>) -> bool {
     let has_no_node = task.is_live() && task.machine.is_none() && !task.status.err.is_empty();
-    has_no_node && location(state, homes, task).is_some()
+    has_no_node && is_bound(task)
 }

@@ -1,8 +1,8 @@
 //! The decisions of swarm mode, as functions from a [`State`] to [`Change`]s. It reads no clock, disk or network.
 //!
 //! [`admit`] checks what users request. The leader's [`Orchestrator`] turns services into tasks, and uses
-//! [`placement`], which knows nothing of services. [`render`] and [`explain`] present the state. [`homes`] keep
-//! replicas with their volumes.
+//! [`placement`], which knows nothing of services. [`render`] and [`explain`] present the state. [`volumes`] decides
+//! where the user's data is, and [`homes`] remember which volumes each replica has used.
 
 mod addresses;
 pub mod admit;
@@ -20,7 +20,7 @@ pub mod registry_auth;
 pub mod render;
 mod state;
 pub mod template;
-mod volumes;
+pub mod volumes;
 
 pub use orchestrator::{Fleet, Inputs, Orchestrator, Plan};
 pub use records::*;

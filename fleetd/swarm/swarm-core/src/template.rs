@@ -35,11 +35,9 @@ impl<'a> Context<'a> {
     /// Expands the fields that may hold templates. The error is Docker's.
     pub(crate) fn expand_container(&self, container: &mut ContainerSpec) -> Result<(), String> {
         let expand = |what: &str, text: &mut String| -> Result<(), String> {
-            if text.contains("{{") {
-                *text = self.fill(text, &Value::Null).map_err(|error| {
-                    format!("expanding {what} failed: expanding {what} {text:?}: {error}")
-                })?;
-            }
+            *text = self
+                .expand(text)
+                .map_err(|error| format!("expanding {what} failed: expanding {what} {text:?}: {error}"))?;
             Ok(())
         };
         container.env.iter_mut().try_for_each(|variable| expand("env", variable))?;
@@ -54,6 +52,11 @@ impl<'a> Context<'a> {
                 .try_for_each(|text| expand("mounts", text))?;
         }
         expand("hostname", &mut container.hostname)
+    }
+
+    /// Expands the templates in one field.
+    pub(crate) fn expand(&self, text: &str) -> Result<String, String> {
+        if text.contains("{{") { self.fill(text, &Value::Null) } else { Ok(text.to_owned()) }
     }
 
     /// Expands the templates in a secret or config. `secrets` and `configs` hold the content of the task's secrets and

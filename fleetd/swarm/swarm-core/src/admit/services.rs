@@ -24,6 +24,7 @@ pub fn create(
         state,
         ServiceRecord { id, spec, registry_auth, created_at: now, updated_at: now, ..Default::default() },
     )?;
+    check_order(&service.spec)?;
     volumes::record_default(&mut service.spec);
     let name = &service.spec.name;
     if state.services.values().any(|other| other.spec.name.eq_ignore_ascii_case(name)) {
@@ -44,10 +45,16 @@ pub fn update(
     now: Timestamp,
 ) -> Result<ServiceRecord> {
     let mut service = next_generation(state, old, spec, registry_auth, now)?;
-    if !volumes::may_leave_data(&old.spec) {
-        volumes::record_default(&mut service.spec);
+    // A service that an earlier release accepted with two writers can still be updated.
+    if check_order(&old.spec).is_ok() {
+        check_order(&service.spec)?;
     }
+    volumes::record_default_after(&old.spec, &mut service.spec);
     Ok(service)
+}
+
+fn check_order(spec: &ServiceSpec) -> Result<()> {
+    volumes::objection_to_order(spec).map_or(Ok(()), |objection| Err(ApiError::bad_request(objection)))
 }
 
 fn next_generation(

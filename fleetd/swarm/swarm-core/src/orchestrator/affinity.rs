@@ -7,9 +7,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use swarm_api::{Availability, Nanos, SECOND, Timestamp};
 
-use super::Pass;
+use super::draft::Draft;
+use super::{Pass, restart};
 use crate::homes::{self, Location};
 use crate::placement::Constraint;
+use crate::volumes::{self, Locator, Site};
 use crate::{TaskRecord, platforms};
 
 /// The grace period for a node that stopped responding without notice.
@@ -64,9 +66,24 @@ impl Absences {
     }
 }
 
-/// Returns the location of a task's data if the task must run there, or `None` if its data does not restrict its
-/// placement.
-pub(super) fn required_location<'a>(pass: &Pass<'a>, task: &TaskRecord) -> Option<&'a Location> {
+/// Returns where a task's data lets it run, or `None` if it has no data.
+pub(super) fn site(pass: &Pass<'_>, task: &TaskRecord) -> Option<Site> {
+    let locator = Locator {
+        state: pass.state,
+        homes: pass.homes,
+        records: &pass.volumes,
+        mismatches: &pass.mismatches,
+    };
+    locator.site(task, required_home(pass, task))
+}
+
+/// Whether a task's data keeps it from moving to another node.
+pub(super) fn must_stay(pass: &Pass<'_>, task: &TaskRecord) -> bool {
+    matches!(site(pass, task), Some(Site::On(_) | Site::Nowhere(_)))
+}
+
+/// Returns the location to which a task's replica must return, if there is one.
+fn required_home<'a>(pass: &Pass<'a>, task: &TaskRecord) -> Option<&'a Location> {
     let state = pass.state;
     let location = homes::location(state, pass.homes, task)?;
     let machine = location.machine.as_str();
@@ -74,4 +91,23 @@ pub(super) fn required_location<'a>(pass: &Pass<'a>, task: &TaskRecord) -> Optio
         && state.satisfies(machine, &Constraint::all_of(&task.spec))
         && platforms::allows(state, &task.spec, machine);
     (can_return || homes::policy(state, task).waits()).then_some(location)
+}
+
+/// Stops the tasks whose volume is being moved or restored. Their replacements wait until that is done.
+pub(super) fn stop_for_transfers(pass: &mut Pass<'_>, draft: &mut Draft<'_>) {
+    let state = pass.state;
+    let Some(is_held) = volumes::is_held_by_transfer(state, &pass.volumes) else { return };
+    let held: BTreeSet<_> =
+        draft.tasks().filter(|task| task.is_live() && is_held(task)).map(|task| task.id.clone()).collect();
+    drop(is_held);
+    for (id, slots) in &mut draft.services {
+        let Some(service) = state.services.get(*id) else { continue };
+        for tasks in slots.values_mut() {
+            for index in 0..tasks.len() {
+                if held.contains(&tasks[index].id) {
+                    restart::evict(pass, service, tasks, index);
+                }
+            }
+        }
+    }
 }

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use swarm_api::{NetworkAttachmentConfig, PublishMode, TaskSpec, TaskState, TaskStatus, Timestamp};
 
 use super::Pass;
+use crate::volumes::{self, Records};
 use crate::{Change, ServiceRecord, Slot, State, TaskRecord, assignment, networks_of, ports_of};
 
 pub(super) type Task<'a> = Cow<'a, TaskRecord>;
@@ -48,9 +49,9 @@ impl<'a> Draft<'a> {
                 let Cow::Owned(task) = task else { continue };
                 // A history can be longer than a transaction.
                 if state.tasks.get(&task.id).is_some_and(|stored| !stored.is_live()) {
-                    pass.plan.steps.push(changes(state, task));
+                    pass.plan.steps.push(changes(state, &pass.volumes, task));
                 } else {
-                    step.extend(changes(state, task));
+                    step.extend(changes(state, &pass.volumes, task));
                 }
             }
             pass.plan.steps.extend((!step.is_empty()).then_some(step));
@@ -66,12 +67,14 @@ impl<'a> Draft<'a> {
     }
 }
 
-fn changes(state: &State, task: TaskRecord) -> Vec<Change> {
+fn changes(state: &State, volumes: &Records<'_>, task: TaskRecord) -> Vec<Change> {
     let order = |task: &TaskRecord| (task.machine.is_some(), task.desired.min(TaskState::Shutdown));
     let has_changed = state.tasks.get(&task.id).is_none_or(|stored| order(stored) != order(&task));
     let machine_to_notify = if has_changed { task.machine.clone() } else { None };
     let assignment = machine_to_notify.map(|machine| {
-        Change::Assignment((machine, task.id.clone()), Some(Box::new(assignment::of(state, &task))))
+        let mut assignment = assignment::of(state, &task);
+        volumes::mount_anonymous(state, volumes, &task, &mut assignment.container);
+        Change::Assignment((machine, task.id.clone()), Some(Box::new(assignment)))
     });
     assignment.into_iter().chain([Change::Task(task.id.clone(), Some(Box::new(task)))]).collect()
 }
@@ -108,7 +111,7 @@ pub(super) fn create<'t>(
         created_at: tasks.last().map_or(pass.date, |last| pass.date.max(last.created_at + 1)),
         service_id: service.id.clone(),
         service_name: service.spec.name.clone(),
-        service_labels: crate::volumes::user_labels(&service.spec),
+        service_labels: volumes::user_labels(&service.spec),
         slot,
         generation: service.generation,
         fingerprint: service.fingerprint.clone(),

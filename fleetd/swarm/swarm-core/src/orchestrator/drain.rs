@@ -94,7 +94,7 @@ fn move_replicas(
     let mut leaving = Vec::new();
     for tasks in slots.values_mut() {
         let Some((index, machine)) = drained_task(state, tasks) else { continue };
-        if affinity::required_location(pass, &tasks[index]).is_none() {
+        if !affinity::must_stay(pass, &tasks[index]) {
             progress.from.insert(machine.to_owned());
             leaving.push((tasks, index));
         }

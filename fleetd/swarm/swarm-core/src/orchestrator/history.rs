@@ -7,7 +7,7 @@ use swarm_api::TaskState;
 
 use super::draft::{Draft, Task, status};
 use super::{Pass, rollout};
-use crate::{Change, State, TaskRecord, defaults, homes};
+use crate::{Change, State, TaskRecord, defaults, homes, volumes};
 
 pub(super) fn prune<'a>(pass: &mut Pass<'a>, draft: &mut Draft<'a>) {
     let state = pass.state;
@@ -78,7 +78,7 @@ fn prune_slot<'a>(
             && (newer >= limit || never_placed)
             && !task.is_live()
             && !is_on_trial(state, task)
-            && !may_hold_volumes(state, task)
+            && !may_hold_volumes(pass, task)
             && !pass.mismatches.contains(task);
         let goes = (is_surplus || task.desired == TaskState::Remove) && !state.occupies_machine(task);
         deleted.extend(goes.then_some(task));
@@ -88,8 +88,10 @@ fn prune_slot<'a>(
 
 /// Returns whether a task may still use its volumes. This includes a task on a node that is down: the task may still be
 /// running, so when the node returns, a successor on that node must wait for the task to stop.
-fn may_hold_volumes(state: &State, task: &TaskRecord) -> bool {
-    !state.status(task).state.is_terminal() && homes::has_data(state, task)
+fn may_hold_volumes(pass: &Pass<'_>, task: &TaskRecord) -> bool {
+    let state = pass.state;
+    !state.status(task).state.is_terminal()
+        && (homes::has_data(state, task) || !volumes::all_mounted(state, &pass.volumes, task).is_empty())
 }
 
 /// Whether an update in progress still depends on this task's result.

@@ -7,7 +7,10 @@ use swarm_api::{Nanos, SECOND, TaskState, TaskStatus};
 use super::draft::{Draft, Slots, Task, desire, status};
 use super::mesh::Mesh;
 use super::{Pass, affinity};
-use crate::placement::{Candidates, Obstacle, Placed, Request, Reservations, Search, candidates, summary};
+use crate::placement::{
+    Candidate, Candidates, Obstacle, Placed, Request, Reservations, Search, candidates, summary,
+};
+use crate::volumes::{self, Choice, Pin, Policy, Site};
 use crate::{TaskRecord, assignment, homes};
 
 /// The number of recent task failures after which a machine is ranked last. Failures are counted separately for each
@@ -15,25 +18,44 @@ use crate::{TaskRecord, assignment, homes};
 const FAILURES: usize = 3;
 const FAILURE_WINDOW: Nanos = 300 * SECOND;
 
-pub(super) fn assign(pass: &Pass<'_>, draft: &mut Draft<'_>, mesh: &mut Mesh<'_>, units: &Reservations) {
+pub(super) fn assign(pass: &mut Pass<'_>, draft: &mut Draft<'_>, mesh: &mut Mesh<'_>, units: &Reservations) {
     if !draft.tasks().any(is_pending) {
         return;
     }
     let mut candidates = candidates(pass.state, draft.tasks(), units);
-    // Replicas with data come first, since they have no other choice.
     let mut waiting = BTreeSet::new();
-    for tasks in draft.services.values_mut().flat_map(Slots::values_mut) {
-        let Some(index) = tasks.iter().rposition(|task| is_pending(task)) else { continue };
-        let (earlier, rest) = tasks.split_at_mut(index);
-        let task = &mut rest[0];
-        if let Err(reason) = return_to_data(pass, &mut candidates, mesh, units, earlier, task) {
-            set_reason(task, &reason);
-            waiting.insert(task.id.clone());
+    // Tasks whose data exists come first, since they have no other choice. Tasks with new volumes are placed one by one,
+    // because each decides where the next must run.
+    for may_choose in [false, true] {
+        for (service, slots) in &mut draft.services {
+            let avoid = if may_choose { avoided_machines(pass, service, slots) } else { BTreeSet::new() };
+            for tasks in slots.values_mut() {
+                let Some(index) = tasks.iter().rposition(|task| is_pending(task)) else { continue };
+                let (earlier, rest) = tasks.split_at_mut(index);
+                let task = &mut rest[0];
+                if waiting.contains(&task.id) {
+                    continue;
+                }
+                let Some(site) = affinity::site(pass, task) else { continue };
+                let outcome = match site {
+                    Site::Nowhere(reason) => Err(reason),
+                    Site::On(pin) => return_to_data(pass, &mut candidates, mesh, units, &pin, earlier, task),
+                    Site::Anywhere(choice) if may_choose => {
+                        let request = Request { avoid: avoid.clone(), ..Request::of(pass.state, task) };
+                        choose(&mut candidates, &request, &choice)
+                            .and_then(|placed| assign_one(pass, placed, mesh, task))
+                    }
+                    Site::Anywhere(_) => Ok(()),
+                };
+                if let Err(reason) = outcome {
+                    set_reason(task, &reason);
+                    waiting.insert(task.id.clone());
+                }
+            }
         }
     }
     for (service, slots) in &mut draft.services {
-        let mut avoid = failing_machines(pass, service, slots);
-        avoid.extend(pass.mismatches.doubtful_machines(service).into_iter().cloned());
+        let avoid = avoided_machines(pass, service, slots);
         // Tasks of one generation are alike, unless each is bound to a machine.
         let mut groups = BTreeMap::<_, Vec<_>>::new();
         for task in
@@ -56,28 +78,50 @@ fn is_pending(task: &TaskRecord) -> bool {
     task.is_live() && task.status.state == TaskState::Pending
 }
 
-/// Assigns a task to the node that has its data, or records why the task must wait for that node. A task that may run
+/// Chooses the machine of a task whose volumes may be created. A machine that has them already is best, unless it runs
+/// a replica of the service. Next best is a machine on which the volumes' other users may run.
+fn choose<'a>(
+    candidates: &mut Candidates<'a>,
+    request: &Request,
+    choice: &Choice,
+) -> Result<Placed<'a>, String> {
+    let is_open = |candidate: &Candidate<'_>| !choice.closed.contains(candidate.node.machine);
+    let wishes: [&dyn Fn(&Candidate<'_>) -> bool; 2] =
+        [&|it| choice.preferred.contains(it.node.machine) && it.copies(&request.group) == 0, &|it| {
+            choice.constraints.iter().all(|constraint| constraint.holds(&it.node))
+        }];
+    for wish in wishes {
+        let suitable = candidates.values_mut().filter(|it| is_open(it) && wish(it));
+        if let Ok(placed) = Search::new(request, suitable).place() {
+            return Ok(placed);
+        }
+    }
+    Search::new(request, candidates.values_mut().filter(|it| is_open(it))).place().map_err(summary)
+}
+
+/// Assigns a task to the node that has its data, or returns why the task must wait for that node. A task that may run
 /// on any node is left pending.
 fn return_to_data(
-    pass: &Pass<'_>,
+    pass: &mut Pass<'_>,
     candidates: &mut Candidates<'_>,
     mesh: &mut Mesh<'_>,
     units: &Reservations,
+    pin: &Pin,
     earlier: &mut [Task<'_>],
     task: &mut Task<'_>,
 ) -> Result<(), String> {
     let state = pass.state;
-    let Some(location) = affinity::required_location(pass, task) else { return Ok(()) };
-    let machine = location.machine.as_str();
-    let waits = |condition: &str| {
-        Err(format!(
-            "waits for {}, which has its {} and {condition}",
-            location.hostname,
-            location.volume_list()
-        ))
-    };
+    let machine = pin.machine.as_str();
+    let waits = |condition: &str| Err(pin.reason(condition));
+    if let Some(hindrance) = &pin.hindrance {
+        return waits(hindrance);
+    }
+    // A global task has no other machine, so the ordinary placement gives Docker's message.
+    if task.bound_machine().is_some() {
+        return Ok(());
+    }
     let Some(candidate) = candidates.get_mut(machine) else {
-        // A new node with the same host name may not have the data yet.
+        // Only a bind mount gets here. A new node with the same host name may not have its data yet.
         return waits(
             "was removed; once the data is on a NODE, update the service with \
              --constraint-add node.hostname==NODE --label-add rmachine.volumes=ignore",
@@ -89,7 +133,7 @@ fn return_to_data(
     if task.desired == TaskState::Running && earlier.iter().any(|task| !task.is_live() && is_there(task)) {
         return waits("is stopping the previous task");
     }
-    if homes::is_still_in_use(state, location) {
+    if pin.is_still_in_use(state) {
         return waits("is stopping the task of a removed service");
     }
     let request = Request::of(state, task);
@@ -102,7 +146,7 @@ fn return_to_data(
         if previous.is_live() && fits_instead(pass, units, &request, previous) {
             desire(previous, TaskState::Shutdown);
         }
-    } else if !homes::policy(state, task).waits() {
+    } else if homes::policy(state, task) == Policy::Return {
         let is_ruled_out_by_spec = match obstacle {
             Obstacle::MaxReplicas(_) | Obstacle::HostPort(..) => candidate.copies(&task.service_id) > 0,
             Obstacle::Platform(_) => true,
@@ -124,7 +168,12 @@ fn fits_instead(pass: &Pass<'_>, units: &Reservations, request: &Request, previo
 }
 
 /// Assigns a group of similar tasks. Once one task cannot be placed, the rest stay pending for the same reason.
-fn assign_group(pass: &Pass<'_>, mut search: Search<'_, '_>, mesh: &mut Mesh<'_>, tasks: Vec<&mut Task<'_>>) {
+fn assign_group(
+    pass: &mut Pass<'_>,
+    mut search: Search<'_, '_>,
+    mesh: &mut Mesh<'_>,
+    tasks: Vec<&mut Task<'_>>,
+) {
     let mut outcome = Ok(());
     for task in tasks {
         outcome = outcome.and_then(|()| assign_one(pass, search.place().map_err(summary)?, mesh, task));
@@ -141,7 +190,7 @@ fn set_reason(task: &mut Task<'_>, reason: &str) {
 }
 
 fn assign_one(
-    pass: &Pass<'_>,
+    pass: &mut Pass<'_>,
     placed: Placed<'_>,
     mesh: &mut Mesh<'_>,
     task: &mut Task<'_>,
@@ -160,7 +209,14 @@ fn assign_one(
     task.addresses = addresses;
     task.generic_resources = placed.generic_resources;
     task.status = status(pass.date, TaskState::Assigned, "scheduler assigned task to node");
+    volumes::claim(pass.state, &mut pass.volumes, task, pass.new_id, pass.date);
     Ok(())
+}
+
+fn avoided_machines(pass: &Pass<'_>, service: &str, slots: &Slots<'_>) -> BTreeSet<String> {
+    let mut machines = failing_machines(pass, service, slots);
+    machines.extend(pass.mismatches.doubtful_machines(service).into_iter().cloned());
+    machines
 }
 
 fn failing_machines(pass: &Pass<'_>, service: &str, slots: &Slots<'_>) -> BTreeSet<String> {

@@ -2,6 +2,7 @@
 
 mod checker;
 mod clocks;
+mod disks;
 mod drains;
 mod drivers;
 mod faults;

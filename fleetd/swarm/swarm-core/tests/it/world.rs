@@ -9,10 +9,13 @@ use serde_json::{Value, json};
 use swarm_api::agent::{Assignment, Presence};
 use swarm_api::{Nanos, NodeSpec, SECOND, Swarm, TaskState, TaskStatus, Timestamp, UpdateState, format_id};
 use swarm_core::admit::{find, networks, services};
-use swarm_core::homes::{HomeChanges, Homes};
+use swarm_core::homes::Homes;
+use swarm_core::volumes::requests::{Accepted, Requests};
+use swarm_core::volumes::{Catalog, DataChange};
 use swarm_core::{Change, Fleet, Inputs, Orchestrator, ServiceRecord, State, TaskRecord, render};
 
 use crate::checker;
+use crate::disks::Disks;
 
 pub(crate) const GIB: i64 = 1 << 30;
 pub(crate) const MEMORY: i64 = 4 * GIB;
@@ -25,7 +28,9 @@ pub(crate) struct World {
     pub(crate) clock_step: Nanos,
     pub(crate) fleet: Fleet,
     pub(crate) homes: Homes,
-    /// Whether the leader ignores `homes`, the record of which node has each replica's data, as release 0.4.0 does.
+    pub(crate) catalog: Catalog,
+    pub(crate) disks: Disks,
+    /// Whether the leader ignores `homes` and `catalog`, as release 0.4.0 does.
     pub(crate) leader_is_older: bool,
     restarting: BTreeSet<String>,
     /// The assignments, keyed by machine and task like `containers`.
@@ -55,8 +60,11 @@ pub(crate) fn image(name: &str) -> Value {
     json!({ "TaskTemplate.ContainerSpec.Image": name })
 }
 
+/// Mounts a volume that may be shared, so that any order of updates is allowed.
 pub(crate) fn volume(name: &str) -> Value {
-    json!({ "TaskTemplate.ContainerSpec.Mounts": [{ "Type": "volume", "Source": name, "Target": "/d" }] })
+    let options = json!({ "Labels": { "rmachine.shared": "true" } });
+    let mount = json!({ "Type": "volume", "Source": name, "Target": "/d", "VolumeOptions": options });
+    json!({ "TaskTemplate.ContainerSpec.Mounts": [mount] })
 }
 
 pub(crate) fn seeds() -> impl Iterator<Item = u64> {
@@ -84,6 +92,8 @@ impl World {
             clock_step: 0,
             fleet: Fleet::default(),
             homes: Homes::new(),
+            catalog: Catalog::default(),
+            disks: Disks::default(),
             leader_is_older: false,
             restarting: BTreeSet::new(),
             assignments: BTreeMap::new(),
@@ -173,6 +183,42 @@ impl World {
         self.write([Change::Service(service.id.clone(), Some(Box::new(service)))]);
     }
 
+    /// Stores a service as release 0.5.0 stored one without a label.
+    pub(crate) fn forget_default(&mut self, name: &str) {
+        let mut service = self.service(name).clone();
+        service.spec.labels.clear();
+        self.store(service);
+    }
+
+    /// Makes an operator's request about a volume, and returns the message of a refusal.
+    pub(crate) fn request(
+        &mut self,
+        check: impl FnOnce(Requests<'_>) -> swarm_core::admit::Result<Accepted>,
+    ) -> Result<(), String> {
+        let mut new_id = || next_id(&mut self.ids);
+        let accepted = check(Requests::new(&self.state, &self.homes, &self.catalog, &mut new_id, self.now));
+        self.write_data(accepted.map_err(|error| error.message)?.changes);
+        Ok(())
+    }
+
+    fn write_data(&mut self, changes: Vec<DataChange>) {
+        fn set<T>(map: &mut BTreeMap<String, T>, key: String, value: Option<T>) {
+            map.remove(&key);
+            map.extend(value.map(|value| (key, value)));
+        }
+        self.write([]);
+        for change in changes {
+            match change {
+                DataChange::Home(slot, home) => set(&mut self.homes, slot, home),
+                DataChange::Volume(id, volume) => set(&mut self.catalog.volumes, id, volume.map(|it| *it)),
+                DataChange::Forgotten(id, forgotten) => set(&mut self.catalog.forgotten, id, forgotten),
+                other => panic!("{other:?} is not simulated"),
+            }
+        }
+        let places: BTreeSet<_> = self.catalog.volumes.values().map(|it| (&it.machine, &it.name)).collect();
+        assert_eq!(places.len(), self.catalog.volumes.len(), "two records name one directory");
+    }
+
     pub(crate) fn remove(&mut self, name: &str) {
         self.write([Change::Service(self.service(name).id.clone(), None)]);
     }
@@ -230,6 +276,7 @@ impl World {
             self.now = self.now + SECOND / 4;
             self.lead();
             self.run_machines();
+            self.disks.write(&self.containers);
             check(self);
         }
     }
@@ -263,38 +310,61 @@ impl World {
             let inputs = Inputs { now: self.now, fleet: &self.fleet, new_id: &mut || next_id(&mut self.ids) };
             let date = self.now + self.clock_step;
             self.leader.set_restarting(self.restarting.clone());
-            let (homes, plan) = if self.leader_is_older {
-                (HomeChanges::new(), self.leader.plan_dated(&self.state, inputs, date))
+            let (data, plan) = if self.leader_is_older {
+                (Vec::new(), self.leader.plan_dated(&self.state, inputs, date))
             } else {
-                self.leader.plan_with_homes(&self.state, &self.homes, inputs, date)
+                self.leader.plan_with_volumes(&self.state, &self.homes, &self.catalog, inputs, date)
             };
             self.wake_at = plan.wake_at;
-            for (slot, home) in homes {
-                self.homes.remove(&slot);
-                self.homes.extend(home.map(|home| (slot, home)));
-                self.write([]);
+            for step in data {
+                self.write_data(step);
+                if self.leader_dies() {
+                    return self.elect();
+                }
             }
             for step in plan.steps {
                 checker::check_step(&self.state, &step);
                 self.write(step);
                 checker::check_state(self);
-                if self.leader_dies_after.take_if(|steps| *steps == 0).is_some() {
+                if self.leader_dies() {
                     return self.elect();
                 }
-                self.leader_dies_after = self.leader_dies_after.map(|steps| steps - 1);
             }
         }
         panic!("the leader never comes to rest");
     }
 
+    /// Counts one written step, and returns whether it was the leader's last.
+    fn leader_dies(&mut self) -> bool {
+        let dies = self.leader_dies_after == Some(0);
+        self.leader_dies_after = self.leader_dies_after.and_then(|steps| steps.checked_sub(1));
+        dies
+    }
+
+    fn follow_volumes(&mut self) {
+        let working: Vec<_> = self.state.presences.keys().filter(|it| !self.stalled.contains(*it)).collect();
+        let mut has_reported = false;
+        for machine in working.iter().filter(|machine| !self.state.removed.contains(**machine)) {
+            has_reported |= self.disks.follow(&mut self.catalog, machine, &working);
+        }
+        if has_reported {
+            self.write([]);
+        }
+    }
+
     fn run_machines(&mut self) {
+        self.follow_volumes();
         let works =
             |machine: &String| self.state.presences.contains_key(machine) && !self.stalled.contains(machine);
         self.containers.retain(|key, _| !works(&key.0) || self.assignments.contains_key(key));
         let mut reports = Vec::new();
         for (key, assignment) in self.assignments.iter().filter(|(key, _)| works(&key.0)) {
             let state = self.containers.entry(key.clone()).or_insert(TaskState::Assigned);
+            let is_new = *state == TaskState::Assigned;
             *state = next_state(*state, assignment);
+            if is_new && *state == TaskState::Ready && !self.disks.mount(&self.catalog, &key.0, assignment) {
+                *state = TaskState::Rejected;
+            }
             // The image `only/x86_64` has no manifest for other architectures.
             let own = &self.state.presences[&key.0].description.platform.architecture;
             let mut err = String::new();

@@ -3,16 +3,19 @@
 //! A service with a local volume waits for its data by default. Releases up to 0.5.0 let it move, and their services
 //! keep that policy, so the default is recorded in the stored spec: as the label's value `wait`, which a manager of
 //! 0.5.0 obeys too, and a second label that marks it as the default. The API shows neither, because clients expect to
-//! read back the spec that they sent.
+//! read back the spec that they sent. A new service without a named volume gets only the second label, since its image
+//! may still declare a volume.
 
-use swarm_api::{Labels, Mount, MountType, ServiceSpec, TaskSpec, UpdateOrder};
+use swarm_api::{Labels, Mount, MountType, PublishMode, ServiceSpec, TaskSpec, UpdateOrder};
 
-use crate::Mode;
+use crate::{Mode, ports_of};
 
 /// The service label that selects the volume [`Policy`].
 pub(crate) const LABEL: &str = "rmachine.volumes";
 /// The stored label that marks the value of [`LABEL`] as the default, rather than the user's choice.
 const DEFAULT_LABEL: &str = "rmachine.volumes.is-default";
+/// The volume label that lets an old and a new task write to a volume at the same time.
+const SHARED_LABEL: &str = "rmachine.shared";
 /// The values of the volume option `type` that store no data on the node.
 const NOT_LOCAL: [&str; 9] = ["9p", "ceph", "cifs", "glusterfs", "nfs", "nfs4", "smb3", "tmpfs", "virtiofs"];
 
@@ -36,7 +39,7 @@ impl Policy {
     pub(crate) fn of(spec: &ServiceSpec) -> Self {
         match spec.labels.get(LABEL).map(String::as_str) {
             _ if !matches!(Mode::of(spec), Mode::Replicated(_)) => Self::Ignore,
-            Some("wait") if spec.labels.contains_key(DEFAULT_LABEL) => Self::WaitForVolumes,
+            Some("wait") | None if spec.labels.contains_key(DEFAULT_LABEL) => Self::WaitForVolumes,
             Some("wait") => Self::Wait,
             Some("ignore") => Self::Ignore,
             _ => Self::Return,
@@ -63,17 +66,79 @@ impl Policy {
     }
 }
 
+/// Whether the tasks of a service all use the same volume of a name.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Sharing {
+    /// There is one volume of each name in the cluster, and the tasks run on its machine.
+    Cluster,
+    /// Each task uses the volume of that name on its own machine.
+    PerMachine,
+    /// The service's volumes get no record, and have no influence on placement.
+    Cache,
+}
+
+impl Sharing {
+    pub(super) fn of(spec: &ServiceSpec) -> Self {
+        if spec.labels.get(LABEL).is_some_and(|value| value == "ignore") {
+            Self::Cache
+        } else if Policy::of(spec) == Policy::Return || asks_to_be_spread(spec) {
+            Self::PerMachine
+        } else {
+            Self::Cluster
+        }
+    }
+}
+
+/// Whether a service's tasks are meant to run on different machines.
+pub(super) fn asks_to_be_spread(spec: &ServiceSpec) -> bool {
+    let placement = spec.task_template.placement.as_ref();
+    let has_host_port =
+        ports_of(spec).iter().any(|port| port.publish_mode == PublishMode::Host && port.published_port != 0);
+    match Mode::of(spec) {
+        Mode::Global | Mode::GlobalJob => true,
+        Mode::Replicated(replicas) if replicas > 1 && has_host_port => true,
+        _ => placement.is_some_and(|it| it.max_replicas > 0 || !it.preferences.is_empty()),
+    }
+}
+
+/// Whether a service's constraints name its one machine.
+pub(super) fn is_pinned(spec: &ServiceSpec) -> bool {
+    spec.task_template.placement.iter().flat_map(|placement| &placement.constraints).any(|it| is_pin(it))
+}
+
+pub(super) fn is_pin(constraint: &str) -> bool {
+    let key = constraint.split_once("==").map(|(key, _)| key.trim().to_ascii_lowercase());
+    matches!(key.as_deref(), Some("node.hostname" | "node.id"))
+}
+
+/// Whether each replica's anonymous volumes pass from one task to the next. With `start-first`, they would have two
+/// writers.
+pub(super) fn keeps_anonymous_volumes(spec: &ServiceSpec) -> bool {
+    Policy::of(spec) != Policy::Ignore && !has_overlap(spec)
+}
+
 /// Whether a spec has local volumes that its replicas leave behind when their node is lost or drained, although the
 /// user has not chosen that.
-pub(crate) fn may_leave_data(spec: &ServiceSpec) -> bool {
+fn may_leave_data(spec: &ServiceSpec) -> bool {
     Policy::of(spec) == Policy::Return && Policy::Return.sources(&spec.task_template).next().is_some()
 }
 
-/// Records the default policy in a spec that has local volumes and no label.
+/// Records the default policy in a replicated service's spec that has no label.
 pub(crate) fn record_default(spec: &mut ServiceSpec) {
+    if Policy::of(spec) != Policy::Return {
+        return;
+    }
     if may_leave_data(spec) {
         spec.labels.insert(LABEL.to_owned(), "wait".to_owned());
-        spec.labels.insert(DEFAULT_LABEL.to_owned(), "true".to_owned());
+    }
+    spec.labels.insert(DEFAULT_LABEL.to_owned(), "true".to_owned());
+}
+
+/// Records the default policy in an updated spec. A service of an earlier release keeps its policy, unless it gets its
+/// first local volume.
+pub(crate) fn record_default_after(old: &ServiceSpec, spec: &mut ServiceSpec) {
+    if Policy::of(old) != Policy::Return || !may_leave_data(old) && may_leave_data(spec) {
+        record_default(spec);
     }
 }
 
@@ -106,13 +171,34 @@ fn has_overlap(spec: &ServiceSpec) -> bool {
 
 fn is_local_volume(mount: &Mount) -> bool {
     let driver = mount.volume_options.as_ref().and_then(|options| options.driver_config.as_ref());
-    let is_local = driver.is_none_or(|driver| {
-        ["", "local"].contains(&driver.name.as_str())
-            && driver.options.get("type").is_none_or(|kind| !NOT_LOCAL.contains(&kind.as_str()))
-    });
+    let is_local = driver
+        .is_none_or(|driver| ["", "local"].contains(&driver.name.as_str()) && holds_data(&driver.options));
     let is_new_for_each_task =
         mount.source.is_empty() || [".Task.ID", ".Task.Name"].iter().any(|it| mount.source.contains(it));
     mount.kind == MountType::Volume && is_local && !is_new_for_each_task
+}
+
+/// Whether a volume of the driver `local` with these options keeps its data on its machine.
+pub(super) fn holds_data(options: &Labels) -> bool {
+    options.get("type").is_none_or(|kind| !NOT_LOCAL.contains(&kind.as_str()))
+}
+
+/// Returns an error message if an update of this spec would give a volume two writers.
+pub(crate) fn objection_to_order(spec: &ServiceSpec) -> Option<String> {
+    if !has_overlap(spec) || Sharing::of(spec) == Sharing::Cache {
+        return None;
+    }
+    let is_shared = |mount: &Mount| {
+        let label = mount.volume_options.as_ref().and_then(|options| options.labels.get(SHARED_LABEL));
+        label.is_some_and(|value| value == "true")
+    };
+    let mut mounts = spec.task_template.container_spec.iter().flat_map(|container| &container.mounts);
+    let mount = mounts.find(|mount| is_local_volume(mount) && !mount.read_only && !is_shared(mount))?;
+    Some(format!(
+        "with the order start-first, two tasks would write to the volume {}: use stop-first, mount the volume \
+         read-only, or give it the label {SHARED_LABEL}=true if two writers do no harm",
+        mount.source
+    ))
 }
 
 /// Returns an error message if the spec's `rmachine.volumes` label is invalid, or would not have the effect that the

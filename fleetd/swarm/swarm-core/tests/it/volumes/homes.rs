@@ -6,6 +6,7 @@ use swarm_api::{Swarm, TaskState};
 use swarm_core::admit::{nodes, services};
 use swarm_core::{Change, homes, render};
 
+use super::{label, on};
 use crate::checker::check_converged;
 use crate::world::{GIB, World, image, patched, replicas, seeds, volume};
 
@@ -27,15 +28,8 @@ fn database(more: Value) -> World {
 
 fn older_database() -> World {
     let mut world = database(json!({}));
-    forget_default(&mut world);
+    world.forget_default("db");
     world
-}
-
-/// Stores `db` as release 0.5.0 stored a service without a label.
-fn forget_default(world: &mut World) {
-    let mut service = world.service("db").clone();
-    service.spec.labels.clear();
-    world.store(service);
 }
 
 /// Updates `db` as `docker service update` does, starting from the spec that the API shows.
@@ -57,14 +51,6 @@ fn waits(world: &World) -> bool {
     let waits = report["drains"].to_string().contains("db.1 stops until");
     assert_eq!(report["notes"]["db"].is_null(), waits, "{report}");
     waits
-}
-
-fn on(machine: &str) -> Value {
-    json!({ "TaskTemplate.Placement.Constraints": [format!("node.hostname=={machine}")] })
-}
-
-fn label(value: &str) -> Value {
-    json!({ "Labels": { "rmachine.volumes": value } })
 }
 
 fn notes(world: &World) -> String {
@@ -93,7 +79,7 @@ fn no_ordinary_day_separates_a_replica_from_its_data() {
             "TaskTemplate.Placement.MaxReplicas": random.random_range(0..2),
         }));
         if seed % 2 == 0 {
-            forget_default(&mut world);
+            world.forget_default("db");
         }
         for _ in 0..30 {
             world.leader_dies_after = random.random_bool(0.3).then(|| random.random_range(0..6));
@@ -116,7 +102,7 @@ fn ordinary_event(world: &mut World, random: &mut StdRng) {
             let is_older = world.service("db").spec.labels.is_empty();
             world.create_again("db");
             if is_older {
-                forget_default(world);
+                world.forget_default("db");
             }
         }
         6 => {
@@ -191,7 +177,7 @@ fn the_default_is_stored_for_older_managers_but_not_shown() {
 
     // A client may send back the stored labels, which an older manager shows.
     world.update("db", &[volume("")]);
-    assert!(world.service("db").spec.labels.is_empty());
+    assert!(!world.service("db").spec.labels.contains_key("rmachine.volumes"));
     roll_back(&mut world);
     assert!(waits(&world));
 }
@@ -230,7 +216,9 @@ fn only_the_replica_of_a_lost_node_waits() {
     let mut world = World::new(3);
     let bind = json!({ "Type": "bind", "Source": "/etc/localtime", "Target": "/etc/localtime" });
     let mounts = json!([bind, { "Type": "volume", "Source": "data", "Target": "/d" }]);
-    world.create("db", &[replicas(3), json!({ "TaskTemplate.ContainerSpec.Mounts": mounts })]);
+    let fields =
+        json!({ "TaskTemplate.ContainerSpec.Mounts": mounts, "TaskTemplate.Placement.MaxReplicas": 1 });
+    world.create("db", &[replicas(3), fields]);
     world.create("agent", &[volume("state"), json!({ "Mode.Global": {} })]);
     world.run(40);
     world.disconnect("m0");
@@ -302,7 +290,7 @@ fn only_data_on_the_node_binds_a_replica() {
         (labelled_bind, "v2@m0"),
         (bind, "v2@m1"),
         (of_type("nfs"), "v2@m1"),
-        (volume(""), "v2@m1"),
+        (volume(""), "v2@m0"),
         (volume("{{.Task.ID}}"), "v2@m1"),
         (label("ignore"), "v2@m1"),
     ] {

@@ -1,0 +1,72 @@
+//! Decides about the cluster's volumes: which exist, where each is, and how one moves or is restored.
+//!
+//! [`swarm_api::volumes`] has the records, and a [`Catalog`] is a manager's copy of them. In each pass, the leader
+//! first brings the records up to date (`upkeep`, `transfers`), and then places each task with its volumes (`site`). A
+//! volume gets its record before the first task that mounts it is assigned, so no second machine ever creates it.
+//! [`requests`] checks what operators ask for. The tests are in `tests/it/volumes`.
+
+mod mounts;
+mod policy;
+mod records;
+pub mod requests;
+mod site;
+mod status;
+mod transfers;
+mod upkeep;
+
+use std::collections::BTreeMap;
+
+pub(crate) use mounts::{all as all_mounted, mount_anonymous};
+pub(crate) use policy::{
+    Policy, advice, objection_to_label, objection_to_order, record_default, record_default_after, user_labels,
+};
+pub(crate) use records::Records;
+use serde::{Deserialize, Serialize};
+pub(crate) use site::{Choice, Locator, Pin, Site, claim};
+pub use status::{Report, report};
+use swarm_api::volumes::{BackupReport, Inventory, TransferReport, Volume};
+pub(crate) use transfers::{advance_transfers, is_held_by_transfer};
+pub(crate) use upkeep::{correct_homes, keep_up};
+
+use crate::homes::Home;
+
+/// What the store says about volumes.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct Catalog {
+    /// The records, by id.
+    pub volumes: BTreeMap<String, Volume>,
+    /// The volumes that were given up, by id.
+    pub forgotten: BTreeMap<String, Forgotten>,
+    /// What each machine's engine has, by machine.
+    pub inventories: BTreeMap<String, Inventory>,
+    /// The reports about transfers, by machine and volume id.
+    pub transfers: BTreeMap<(String, String), TransferReport>,
+    /// The reports about backups, by machine and volume id.
+    pub backups: BTreeMap<(String, String), BackupReport>,
+}
+
+/// What remains of a record while a machine still has the volume's directory. It keeps the leader from adopting that
+/// directory again.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct Forgotten {
+    name: String,
+    machine: String,
+}
+
+/// A single write to the records about data. A value of `None` deletes the record.
+#[derive(Clone, Debug, PartialEq)]
+#[non_exhaustive]
+pub enum DataChange {
+    Volume(String, Option<Box<Volume>>),
+    Forgotten(String, Option<Forgotten>),
+    Home(String, Option<Home>),
+}
+
+impl Forgotten {
+    fn of(volume: &Volume) -> Self {
+        Self { name: volume.name.clone(), machine: volume.machine.clone() }
+    }
+}

@@ -1,0 +1,67 @@
+//! Describes the volumes for `GET /fleet/v1/volumes`.
+
+use serde::Serialize;
+use swarm_api::volumes::{Volume, VolumeStatus};
+
+use super::policy::{self, Policy, Sharing};
+use super::upkeep::hostname;
+use super::{Catalog, Locator, Records, Site, transfers};
+use crate::homes::{self, Homes};
+use crate::platforms::Mismatches;
+use crate::{State, TaskRecord};
+
+/// The replicas' notes of [`homes::report`], and all volumes.
+#[derive(Debug, Serialize)]
+pub struct Report {
+    #[serde(flatten)]
+    replicas: homes::Report,
+    volumes: Vec<VolumeStatus>,
+}
+
+/// Returns the report, with the volumes ordered by name and host name.
+pub fn report(state: &State, homes: &Homes, catalog: &Catalog) -> Report {
+    let records = Records::of(state, catalog);
+    let locator = Locator { state, homes, records: &records, mismatches: &Mismatches::of(state) };
+    let is_bound = |task: &TaskRecord| {
+        let site = locator.site(task, homes::location(state, homes, task));
+        match site {
+            Some(Site::On(pin)) => task.bound_machine().is_none() || pin.hindrance.is_some(),
+            Some(Site::Nowhere(_)) => true,
+            Some(Site::Anywhere(_)) | None => false,
+        }
+    };
+    let mut volumes: Vec<_> = records.all().map(|volume| describe(state, &records, volume)).collect();
+    volumes.sort_by(|a, b| (&a.volume.name, &a.volume.hostname).cmp(&(&b.volume.name, &b.volume.hostname)));
+    Report { replicas: homes::report_with(state, homes, &is_bound), volumes }
+}
+
+fn describe(state: &State, records: &Records<'_>, volume: &Volume) -> VolumeStatus {
+    let mut status = VolumeStatus::default();
+    status.volume = volume.clone();
+    status.condition = records.condition(volume);
+    status.progress = transfers::progress(records, volume).cloned();
+    if let Some(report) = records.catalog.backups.get(&(volume.machine.clone(), volume.id.clone())) {
+        status.backup_error.clone_from(&report.error);
+    }
+    if is_meant_to_be_unique(state, volume) {
+        let recorded =
+            records.named(&volume.name).filter(|other| other.id != volume.id && !other.per_machine);
+        let machines = records.inventories().map(|(machine, _)| machine);
+        let unrecorded = machines.filter(|machine| {
+            records.at(machine, &volume.name).is_none() && records.holding(machine, &volume.name).is_some()
+        });
+        status.duplicates.extend(recorded.map(|other| other.hostname.clone()));
+        status.duplicates.extend(unrecorded.map(|machine| hostname(state, machine)));
+    }
+    status
+}
+
+/// Whether a user of the volume would expect no other volume of that name.
+fn is_meant_to_be_unique(state: &State, volume: &Volume) -> bool {
+    let mut specs = state.services.values().map(|service| &service.spec);
+    specs.any(|spec| {
+        let is_single = Sharing::of(spec) == Sharing::Cluster
+            || Policy::of(spec) == Policy::Return && !policy::asks_to_be_spread(spec);
+        volume.users.contains(&spec.name) && is_single && !policy::is_pinned(spec)
+    })
+}
