@@ -13,6 +13,7 @@ pub mod machines;
 mod namespaces;
 mod node;
 pub mod users;
+mod volumes;
 
 use std::time::Duration;
 

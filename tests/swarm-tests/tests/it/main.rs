@@ -24,4 +24,5 @@ mod soak;
 mod stopping;
 mod tasks;
 mod transcript;
+mod volume_moves;
 mod workers;
