@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use swarm_api::volumes::{Holding, Origin, Phase, Volume};
+use swarm_api::volumes::{Condition, Holding, Origin, Phase, Volume};
 use swarm_api::{TaskState, Timestamp};
 
 use super::policy::{self, Sharing};
@@ -43,6 +43,7 @@ pub(crate) fn keep_up<'a>(
     let usage = Usage::of(state, homes, records);
     for mut volume in Vec::from_iter(records.all().cloned()) {
         usage.describe(state, &mut volume);
+        find_directory(records, &mut volume);
         follow_machine(state, records, &mut volume);
         if is_abandoned(state, records, &volume) {
             records.forget(&volume.id);
@@ -264,22 +265,31 @@ pub(super) fn is_global(service: &ServiceRecord) -> bool {
     matches!(service.mode(), Mode::Global | Mode::GlobalJob)
 }
 
-/// Copies what the volume's machine reports into the record. If that machine was removed, and a node has the directory,
-/// that node is the volume's machine now: the server has joined again, or its disk is in another server.
-fn follow_machine(state: &State, records: &Records<'_>, volume: &mut Volume) {
-    let mark = Some(volume.mark());
-    if !state.nodes.contains_key(&volume.machine) {
-        // An operator who has begun a restore has chosen the backup.
-        if is_transferring(volume) {
-            return;
-        }
-        let heir = records.inventories().find(|(machine, inventory)| {
-            inventory.volumes.get(&volume.name).is_some_and(|holding| holding.mark == mark)
-                && records.at(machine, &volume.name).is_none()
-        });
-        let Some((machine, _)) = heir else { return };
+/// Corrects a record whose directory is not where it says, if a node has that directory or a later generation of it.
+/// A removed server may have joined again, or the store may have been recovered from before a transfer.
+fn find_directory(records: &Records<'_>, volume: &mut Volume) {
+    // An operator who has begun a restore has chosen the backup.
+    if is_transferring(volume)
+        || !matches!(records.condition(volume), Condition::MachineRemoved | Condition::Missing)
+    {
+        return;
+    }
+    let found = records.inventories().filter_map(|(machine, inventory)| {
+        let mark = inventory.volumes.get(&volume.name)?.mark.as_ref()?;
+        let is_free = records.at(machine, &volume.name).is_none_or(|other| other.id == volume.id);
+        (mark.id == volume.id && mark.generation >= volume.generation && is_free)
+            .then_some((mark.generation, machine))
+    });
+    let Some((generation, machine)) = found.max() else { return };
+    volume.generation = generation;
+    if volume.machine != *machine {
         volume.moved_from = std::mem::replace(&mut volume.machine, machine.clone());
     }
+}
+
+/// Copies what the volume's machine reports into the record.
+fn follow_machine(state: &State, records: &Records<'_>, volume: &mut Volume) {
+    let mark = Some(volume.mark());
     if state.presence(&volume.machine).is_some() {
         volume.hostname = hostname(state, &volume.machine);
     }

@@ -250,3 +250,23 @@ fn the_volumes_of_a_lost_machine_come_back_together_and_only_after_its_removal()
         assert!(world.disks.rows("m1", "data").is_superset(&world.disks.bucket["data"]));
     }
 }
+
+#[test]
+fn a_store_from_before_a_move_finds_the_moved_volumes() {
+    let mut world = shop();
+    let volumes = world.catalog.volumes.clone();
+    let homes = world.homes.clone();
+    move_to(&mut world, "data", "m2").unwrap();
+    world.run(5);
+    let update = |world: &mut World, count| {
+        world.update("db", &[replicas(count)]);
+        world.update("worker", &[replicas(count)]);
+        world.run(3);
+    };
+    update(&mut world, 0);
+    world.catalog.volumes = volumes;
+    world.homes = homes;
+    update(&mut world, 1);
+    assert_eq!((places(&world).as_str(), world.running("db").as_str()), ("data@m2 uploads@m2", "v1@m2"));
+    assert_no_row_is_lost(&world);
+}
