@@ -44,6 +44,8 @@ export function commandsOf(row) {
     }
     case 'node':
       return { summary: `kubectl --context rmachine-${model.summary.cluster} describe node ${name}` };
+    case 'volume':
+      return { summary: `rmachine volume ls${model.summary.cluster ? ` --cluster ${model.summary.cluster}` : ''}` };
     case 'kubernetes':
       return { summary: tool('status') };
     default:

@@ -14,7 +14,7 @@ export const STATE = ['State', '.medium', badge];
 export const DETAILS = [
   'Details',
   '.wide.third.muted',
-  row => prose(row.reason ?? row.facts?.Description ?? row.facts?.Image ?? row.facts?.Address),
+  row => prose(row.reason ?? row.facts?.Description ?? row.facts?.Image ?? row.facts?.Address ?? row.facts?.Services),
 ];
 const KIND = ['Kind', '.short.second.muted', kindName];
 const MACHINE = ['Machine', '.short.second', machineLink];
@@ -117,6 +117,14 @@ export const servicesView = listView(
   [NESTED_NAME, STATE, KIND, DETAILS, PORTS],
   grouped('stack', 'service'),
   'No services. `docker service create` or `docker stack deploy` starts some.',
+);
+
+export const volumesView = listView(
+  'Volumes',
+  () => tally('volume'),
+  [NAME, STATE, MACHINE, ['Last backup', '.medium', row => row.facts['Last backup']], DETAILS],
+  () => rowsOf('volume'),
+  'No service has a volume.',
 );
 
 export const eventsView = listView(

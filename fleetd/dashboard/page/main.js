@@ -11,8 +11,9 @@ import {
   problemsView,
   servicesView,
   unitsView,
+  volumesView,
 } from './lists.js';
-import { connect, model, problems, troubled } from './model.js';
+import { connect, model, problems, rowsOf, troubled } from './model.js';
 import { overview, verdict } from './overview.js';
 import { detailsPanel } from './panel.js';
 import { linkTo, linkToPanel, readRoute, route } from './route.js';
@@ -27,6 +28,7 @@ const VIEWS = [
   { name: 'units', create: unitsView, kinds: ['unit'], listed: hasCluster },
   { name: 'containers', create: containersView, kinds: ['container'], listed: hasEngines },
   { name: 'services', create: servicesView, kinds: ['service'], listed: hasEngines },
+  { name: 'volumes', create: volumesView, kinds: ['volume'], listed: () => rowsOf('volume').length > 0 },
   { name: 'store', create: storeView, kinds: ['store', 'member'], listed: hasCluster },
   { name: 'events', create: eventsView },
   { name: 'audit', create: auditView, listed: () => hasCluster() && hasEngines() },

@@ -2,7 +2,7 @@
 import { byLine, follow, request } from './api.js';
 
 const MAX_EVENTS = 1000;
-const KINDS = ['store', 'machine', 'member', 'kubernetes', 'node', 'unit', 'stack', 'service', 'project', 'container', 'pod'];
+const KINDS = ['store', 'machine', 'member', 'kubernetes', 'node', 'unit', 'stack', 'service', 'volume', 'project', 'container', 'pod'];
 const collator = new Intl.Collator('en', { numeric: true });
 const selections = new Map();
 

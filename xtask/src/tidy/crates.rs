@@ -47,6 +47,7 @@ pub(crate) const PURE: &[&str] = &[
     "unit-file",
     "units-core",
     "update-core",
+    "volume-health",
 ];
 const IMPURE: &[&str] =
     &["hyper", "nix", "redb", "reqwest", "rtnetlink", "rustix", "russh", "tokio", "tonic"];

@@ -23,6 +23,7 @@ pub(super) type Registered = watch::Sender<BTreeSet<String>>;
 
 const KUBERNETES_INTERVAL: Duration = Duration::from_secs(5);
 const AUTOSCALER_INTERVAL: Duration = Duration::from_secs(3);
+const VOLUME_INTERVAL: Duration = Duration::from_secs(5);
 /// The pause between the disk polls of two machines, which keeps the request rate independent of the cluster's size.
 const DISK_PAUSE: Duration = Duration::from_millis(250);
 
@@ -58,6 +59,7 @@ impl Collector {
             self.follow_members(&cluster),
             self.poll_health(&cluster, registered),
             self.poll_autoscalers(&cluster),
+            self.poll_volumes(&cluster),
             self.poll_kubernetes(&cluster.name),
             self.poll_machines(&cluster, registered)
         );
@@ -125,6 +127,19 @@ impl Collector {
                 self.report(Observation::Autoscalers(autoscalers)).await;
             }
             sleep(AUTOSCALER_INTERVAL).await;
+        }
+    }
+
+    /// Polls the volumes. A manager that is too old to list them, or that does not answer, changes nothing.
+    async fn poll_volumes(&self, cluster: &Cluster) {
+        loop {
+            cluster.load.admit().await;
+            if let Ok(response) = cluster.get(Request::get("/volumes")).await
+                && let Ok(listing) = decode(response).await
+            {
+                self.report(Observation::Volumes(listing)).await;
+            }
+            sleep(VOLUME_INTERVAL).await;
         }
     }
 

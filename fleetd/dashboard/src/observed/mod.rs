@@ -33,6 +33,7 @@ pub(crate) enum Observation {
     Swarm(String, SwarmReading),
     Disk(String, u8),
     Kubernetes(Vec<KubernetesProblem>),
+    Volumes(volume_health::Listing),
     /// The problems that fleetd reports, by machine.
     Problems(BTreeMap<String, Vec<Problem>>),
 }
@@ -61,6 +62,7 @@ pub(crate) struct Observed {
     /// The problems that fleetd reports, by machine.
     pub(crate) problems: BTreeMap<String, Vec<Problem>>,
     pub(crate) kubernetes: Vec<KubernetesProblem>,
+    pub(crate) volumes: volume_health::Listing,
 }
 
 #[derive(Default)]
@@ -101,6 +103,10 @@ impl Observed {
             Observation::StoreMembers(members) => return replace(&mut self.store_members, Some(members)),
             Observation::Problems(problems) => return replace(&mut self.problems, problems),
             Observation::Kubernetes(problems) => return replace(&mut self.kubernetes, problems),
+            Observation::Volumes(listing) => {
+                // Backups age even while the listing stays the same.
+                return replace(&mut self.volumes, listing) || !self.volumes.volumes.is_empty();
+            }
             Observation::Autoscalers(autoscalers) => self.autoscalers = autoscalers,
             Observation::Engine(id, change) => {
                 return self.engines.get_mut(&id).is_some_and(|it| it.apply(change));
@@ -122,6 +128,7 @@ impl Observed {
             (self.fleet, self.store_members, self.autoscalers, self.problems) = Default::default();
             self.store_is_slow = false;
             self.kubernetes.clear();
+            self.volumes = volume_health::Listing::default();
         }
         self.engines.retain(|id, _| followed.contains(id));
         for id in followed {

@@ -11,6 +11,7 @@ mod store;
 #[cfg(test)]
 mod tests;
 mod units;
+mod volumes;
 
 use fleet_api::autoscale::Autoscaler;
 use serde::Serialize;
@@ -111,6 +112,7 @@ pub(crate) enum Kind {
     Kubernetes,
     Node,
     Pod,
+    Volume,
 }
 
 impl From<Kind> for &str {
@@ -127,6 +129,7 @@ impl From<Kind> for &str {
             Kind::Kubernetes => "kubernetes",
             Kind::Node => "node",
             Kind::Pod => "pod",
+            Kind::Volume => "volume",
         }
     }
 }
@@ -227,6 +230,7 @@ pub(crate) fn derive(observed: &Observed, now: Millis) -> (Summary, Vec<Row>) {
     rows.extend(containers::rows(observed));
     rows.extend(services::rows(observed));
     rows.extend(kubernetes::rows(observed));
+    rows.extend(volumes::rows(observed, now));
     causes::resolve(&mut rows);
     let cluster = observed.topology.cluster.as_ref().map(|cluster| cluster.name.clone());
     let complete = observed

@@ -86,6 +86,20 @@ fn a_service_that_left_its_data_behind_has_a_warning() {
 }
 
 #[test]
+fn a_volume_shows_its_last_backup_and_needs_attention_when_that_gets_old() {
+    let volume =
+        json!({"id": "v", "name": "data", "users": ["db"], "last_backup": {"time": "1970-01-01T00:00:00Z"}});
+    let listing = json!({"volumes": [volume], "uploads": {"state": "on", "every_seconds": 3600}});
+    let mut observed = Observed::default();
+    observed.apply(Observation::Volumes(from_value(listing).unwrap()), 0);
+    let fresh = volumes::rows(&observed, 600_000).remove(0);
+    assert_eq!((fresh.status.health, fresh.facts[0].1.as_str()), (Health::Ok, "10 min ago"));
+    let late = volumes::rows(&observed, 7_200_000).remove(0).status;
+    assert_eq!((late.health, late.reason.as_str()), (Health::Warning, "Its last backup was 2 h 0 min ago."));
+    assert_eq!(late.next, "`rmachine volume backup data` takes one now.");
+}
+
+#[test]
 fn a_machine_stays_until_it_is_removed() {
     let mut observed = Observed::default();
     let mut state_after = |observation| {

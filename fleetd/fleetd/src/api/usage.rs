@@ -39,6 +39,7 @@ impl Api {
                     self.backups.get().map(|backups| backups.report().prometheus()).unwrap_or_default();
                 self.metrics.render(&self.registry.operations())
                     + &backups
+                    + &Box::pin(self.volume_metrics()).await
                     + &self.recorder.prometheus().await
             }
         }))

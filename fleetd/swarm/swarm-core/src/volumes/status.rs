@@ -15,7 +15,7 @@ use crate::{State, TaskRecord};
 pub struct Report {
     #[serde(flatten)]
     replicas: homes::Report,
-    volumes: Vec<VolumeStatus>,
+    pub volumes: Vec<VolumeStatus>,
 }
 
 /// Returns the report, with the volumes ordered by name and host name.

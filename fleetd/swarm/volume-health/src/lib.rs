@@ -1,0 +1,210 @@
+//! Decides which of a cluster's volumes need attention, and which command helps. `rmachine status`, the dashboard and
+//! the metrics all use this crate, so that they agree. It does no I/O, and takes the time as an argument.
+
+mod metrics;
+#[cfg(test)]
+mod tests;
+
+use serde::{Deserialize, Serialize};
+use swarm_api::Timestamp;
+use swarm_api::volumes::{Condition, Phase, Volume, VolumeStatus};
+
+/// The seconds by which a backup may be overdue. A large volume takes a while to upload.
+const GRACE: i64 = 30 * 60;
+
+/// The volumes in the answer to `GET /fleet/v1/volumes`.
+#[derive(Clone, Debug, Default, PartialEq, Deserialize)]
+#[non_exhaustive]
+pub struct Listing {
+    pub volumes: Vec<VolumeStatus>,
+    #[serde(default)]
+    pub uploads: Uploads,
+}
+
+/// Whether a cluster backs up its volumes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case", tag = "state")]
+#[non_exhaustive]
+pub enum Uploads {
+    /// The cluster uploads nothing.
+    #[default]
+    NoBucket,
+    /// The cluster uploads only its store.
+    Off,
+    /// The cluster uploads its volumes. An interval of zero means that it does so only on request.
+    On { every_seconds: u64 },
+}
+
+/// Something that is wrong with a volume.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Problem {
+    pub kind: ProblemKind,
+    /// What is wrong, as a clause about the volume.
+    pub reason: String,
+    /// What the user can do. Commands are between backticks.
+    pub remedy: String,
+}
+
+/// The kinds of [`Problem`], the most serious first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum ProblemKind {
+    Lost,
+    Duplicate,
+    Transfer,
+    Backup,
+}
+
+impl Listing {
+    /// Creates a listing from its parts.
+    #[must_use]
+    pub fn new(volumes: Vec<VolumeStatus>, uploads: Uploads) -> Self {
+        Self { volumes, uploads }
+    }
+
+    /// Returns the shortest word that identifies a volume in a command: `NAME`, `NAME@MACHINE` or its id.
+    #[must_use]
+    pub fn reference(&self, volume: &Volume) -> String {
+        let others = || {
+            let all = self.volumes.iter().map(|status| &status.volume);
+            all.filter(|other| other.name == volume.name && other.id != volume.id)
+        };
+        if others().next().is_none() {
+            volume.name.clone()
+        } else if others().all(|other| other.hostname != volume.hostname) {
+            format!("{}@{}", volume.name, volume.hostname)
+        } else {
+            volume.id.clone()
+        }
+    }
+
+    /// Returns a volume's problems, the most serious first. The remedies name `cluster`, unless it is empty.
+    #[must_use]
+    pub fn problems(&self, status: &VolumeStatus, cluster: &str, now: Timestamp) -> Vec<Problem> {
+        let volume = &status.volume;
+        let command = |verb: &str, rest: &str| {
+            let flag = if cluster.is_empty() { String::new() } else { format!(" --cluster {cluster}") };
+            format!("`rmachine volume {verb} {}{rest}{flag}`", self.reference(volume))
+        };
+        let mut problems = Vec::new();
+        let mut add = |kind, reason, remedy| problems.push(Problem { kind, reason, remedy });
+        let loss = loss(status);
+        if let Some(reason) = loss.clone() {
+            let empty = format!("{} lets its services start empty", command("rm", ""));
+            let remedy = match &volume.last_backup {
+                Some(backup) => format!(
+                    "{} restores its backup from {} ago, and {empty}",
+                    command("restore", ""),
+                    age(backup.time, now)
+                ),
+                None => format!("it has no backup; {empty}"),
+            };
+            add(ProblemKind::Lost, reason, remedy);
+        }
+        if let Some(other) = status.duplicates.first() {
+            let reason = format!(
+                "it is on {}, but there is other data under the same name on {}",
+                volume.hostname,
+                status.duplicates.join(", ")
+            );
+            let remedy = format!(
+                "copy what you need from there, and run `rmachine ssh {other} docker volume rm {}`",
+                volume.name
+            );
+            add(ProblemKind::Duplicate, reason, remedy);
+        }
+        if let Some(transfer) = volume.transfer.as_ref().filter(|transfer| transfer.phase == Phase::Failed) {
+            let (verb, rest) = if transfer.backup.is_some() { ("restore", "") } else { ("move", " MACHINE") };
+            let remedy =
+                format!("{} tries again, and {} gives up", command(verb, rest), command(verb, " --cancel"));
+            add(ProblemKind::Transfer, format!("its {verb} failed: {}", transfer.error), remedy);
+        }
+        if loss.is_none()
+            && let Some(reason) = self.lack_of_backup(status, now)
+        {
+            let remedy = match status.condition {
+                Condition::Unreachable => format!("its machine {} must answer first", volume.hostname),
+                _ => format!("{} takes one now", command("backup", "")),
+            };
+            add(ProblemKind::Backup, reason, remedy);
+        }
+        problems
+    }
+
+    /// Returns advice if services use volumes that no schedule backs up. That is the user's choice, and not a problem.
+    #[must_use]
+    pub fn advice(&self, cluster: &str) -> Option<String> {
+        if !self.volumes.iter().any(|status| needs_backups(&status.volume)) {
+            return None;
+        }
+        let set =
+            format!("rmachine cluster backups set {}", if cluster.is_empty() { "NAME" } else { cluster });
+        Some(match self.uploads {
+            Uploads::NoBucket => format!(
+                "volumes are not backed up, because the cluster uploads to no bucket: see `{set} --help`"
+            ),
+            Uploads::Off => {
+                format!("volumes are not backed up: `{set} --volumes on` adds them to the uploads")
+            }
+            Uploads::On { every_seconds: 0 } => {
+                format!("volumes are backed up only on request: `{set} --every 12h` sets a schedule")
+            }
+            Uploads::On { .. } => return None,
+        })
+    }
+
+    fn lack_of_backup(&self, status: &VolumeStatus, now: Timestamp) -> Option<String> {
+        let volume = &status.volume;
+        let Uploads::On { every_seconds } = self.uploads else { return None };
+        if !needs_backups(volume) {
+            return None;
+        }
+        if !status.backup_error.is_empty() {
+            return Some(format!("it has no recent backup: {}", status.backup_error));
+        }
+        let every = i64::try_from(every_seconds).ok().filter(|seconds| *seconds > 0)?;
+        match &volume.last_backup {
+            Some(backup) => (seconds_between(backup.time, now) > every.saturating_add(GRACE))
+                .then(|| format!("its last backup was {} ago", age(backup.time, now))),
+            None => (seconds_between(volume.created_at, now) > GRACE).then(|| "it has no backup".to_owned()),
+        }
+    }
+}
+
+/// Returns why the services of a volume cannot get its data, unless a transfer is about to bring it back.
+fn loss(status: &VolumeStatus) -> Option<String> {
+    let volume = &status.volume;
+    if volume.transfer.as_ref().is_some_and(|transfer| transfer.phase != Phase::Failed) {
+        return None;
+    }
+    match status.condition {
+        Condition::Missing => Some(format!("its data is missing on {}", volume.hostname)),
+        Condition::MachineRemoved if !volume.users.is_empty() && !volume.per_machine => {
+            Some(format!("its machine {} was removed", volume.hostname))
+        }
+        _ => None,
+    }
+}
+
+/// A volume with options keeps its data outside the engine's directory, where backups do not reach.
+fn needs_backups(volume: &Volume) -> bool {
+    !volume.users.is_empty() && volume.options.is_empty()
+}
+
+/// Returns how long ago `time` was, such as `3 h 5 min`.
+#[must_use]
+pub fn age(time: Timestamp, now: Timestamp) -> String {
+    let seconds = seconds_between(time, now);
+    let minutes = seconds / 60;
+    match minutes {
+        0 => format!("{seconds} s"),
+        1..60 => format!("{minutes} min"),
+        60..2880 => format!("{} h {} min", minutes / 60, minutes % 60),
+        _ => format!("{} days", minutes / 1440),
+    }
+}
+
+fn seconds_between(earlier: Timestamp, later: Timestamp) -> i64 {
+    later.0.saturating_sub(earlier.0).max(0) / 1_000_000_000
+}
