@@ -126,11 +126,9 @@ impl fmt::Display for Step {
             Self::Reinstall { name, keys } => {
                 write!(f, "erase and reinstall {name} to change its {}", keys.join(", "))
             }
-            Self::Remove { name, keys } if keys.is_empty() => {
-                write!(f, "remove machine {name} with its volumes")
-            }
+            Self::Remove { name, keys } if keys.is_empty() => write!(f, "remove machine {name}"),
             Self::Remove { name, keys } => {
-                write!(f, "remove machine {name} with its volumes to change its {}", keys.join(", "))
+                write!(f, "remove machine {name} to change its {}", keys.join(", "))
             }
             Self::Add(kind, name) => write!(f, "add {}", object(*kind, name)),
             Self::Update(Kind::User, name) => write!(f, "replace user {name}, who must log in again"),

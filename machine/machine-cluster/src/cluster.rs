@@ -138,7 +138,7 @@ fn names(context: &Context) -> Result<Vec<MachineName>, Failure> {
 
 /// Returns the names of the clusters that these machines belong to. A cluster whose record is damaged is left out,
 /// and reporting the damage is left to the command.
-pub(crate) fn names_around(context: &Context, machines: &[MachineName]) -> Vec<MachineName> {
+pub fn names_around(context: &Context, machines: &[MachineName]) -> Vec<MachineName> {
     let has_one = |cluster: &Cluster| machines.iter().any(|name| cluster.members.contains_key(name));
     readable(context, |_| {}).into_iter().filter(has_one).map(|cluster| cluster.name).collect()
 }

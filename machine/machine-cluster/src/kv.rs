@@ -267,6 +267,22 @@ impl Kv {
             .collect())
     }
 
+    /// Sends a request about volumes, with `body` unless it is null. Returns `None` if the manager is too old for it.
+    pub fn call_volumes(
+        &self,
+        method: Method,
+        path: &str,
+        body: &Value,
+        limit: Duration,
+    ) -> Result<Option<Value>, Failure> {
+        let request = Request::new(method, path);
+        let request = if body.is_null() { request } else { request.with_body(body.to_string()) };
+        match self.call_fleet_within(request, limit) {
+            Err(RequestError::Unknown { .. }) => Ok(None),
+            result => Ok(Some(result?)),
+        }
+    }
+
     /// Returns the names of the swarm tasks on a machine. Older managers report none.
     pub(crate) fn tasks_on(&self, id: &str) -> Result<Vec<String>, Failure> {
         let answer = match self.call_fleet(Request::get(&format!("/tasks/{id}"))) {

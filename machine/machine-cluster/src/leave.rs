@@ -19,6 +19,16 @@ use crate::{cluster, daemons, detached, firewall, join, kubernetes, roles, roste
 
 /// Removes machines from their clusters. The machines keep running.
 pub fn leave(context: &Context, machines: &[MachineName], answer: Answer) -> Result<ExitCode, Failure> {
+    leave_after(context, machines, answer, || Ok(()))
+}
+
+/// Removes machines as [`leave`] does. `prepare` runs after all checks, and before the machines are drained.
+pub fn leave_after(
+    context: &Context,
+    machines: &[MachineName],
+    answer: Answer,
+    prepare: impl FnOnce() -> Result<(), Failure>,
+) -> Result<ExitCode, Failure> {
     let _turns = crate::turn::take_around(context, machines, "cluster leave")?;
     let _keys = kubernetes::borrowed::keys_around(context, machines);
     let mut marks = BTreeSet::new();
@@ -33,6 +43,7 @@ pub fn leave(context: &Context, machines: &[MachineName], answer: Answer) -> Res
         marks.extend(own_marks);
     }
     let departures = plan_departures(context, cluster::all(context)?, machines, answer)?;
+    prepare()?;
     departures.iter().try_for_each(|it| it.drain(context, answer == Answer::Yes))?;
     marks.into_iter().try_for_each(remove_file)?;
     for departure in departures {

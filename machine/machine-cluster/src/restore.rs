@@ -111,6 +111,12 @@ pub fn restore_fetched(
     Ok(ExitCode::SUCCESS)
 }
 
+/// Returns whether this workstation has begun to restore the cluster's store, and has not seen the end.
+pub fn is_unfinished(context: &Context, name: &MachineName) -> bool {
+    context.store.cluster(name).join(NEW_COPY).exists()
+        || matches!(Command::Restore.note(context, name), Ok(Some(_)))
+}
+
 /// Locks a machine, and fails unless it runs.
 fn running(context: &Context, name: &MachineName) -> Result<(Machine, Lock), Failure> {
     let absent = || {

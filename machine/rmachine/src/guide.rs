@@ -47,6 +47,7 @@ pub(crate) const GROUPS: Groups = &[
         &[
             "apply",
             "cluster",
+            "volume",
             "kubeconfig",
             "fleetctl",
             "kvctl",
@@ -66,9 +67,17 @@ pub(crate) const EXAMPLES: &[(&str, &str)] = &[
         "apply",
         "rmachine apply --dry-run cluster.yaml
          rmachine apply --yes --prune cluster.yaml
+         rmachine apply --restore --key backup.key cluster.yaml
          rmachine apply --schema > cluster.schema.json",
     ),
     ("console", "rmachine console web"),
+    (
+        "volume",
+        "rmachine volume ls
+         rmachine volume move shop_pgdata b
+         rmachine volume backup shop_pgdata
+         rmachine volume restore shop_pgdata --at 36h --as yesterday",
+    ),
     (
         "reinstall",
         "rmachine reinstall b
@@ -238,6 +247,7 @@ pub(crate) const SYNONYMS: &[(&str, &[&str])] = &[
     ("cluster ls", &["clusters"]),
     ("cluster token", &["token"]),
     ("image ls", &["images"]),
+    ("volume ls", &["volumes"]),
     ("fleetctl list-machines", &["nodes"]),
     ("fleetctl list-units", &["services", "units"]),
     ("fleetctl start", &["service", "deploy", "apply"]),

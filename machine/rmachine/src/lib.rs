@@ -22,6 +22,7 @@ mod start;
 mod swarm;
 mod table;
 mod version;
+mod volumes;
 
 use std::ffi::OsString;
 use std::process::ExitCode;

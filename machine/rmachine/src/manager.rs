@@ -1,5 +1,6 @@
 //! Requests to a cluster's swarm, through the engine of a manager that serves.
 
+use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::fs::Permissions;
 use std::io;
@@ -75,6 +76,30 @@ impl Manager {
         let is_remote = |it: &Value| matches!(it["Options"]["type"].as_str(), Some("nfs" | "nfs4" | "cifs"));
         let volumes = listed["Volumes"].as_array().into_iter().flatten().filter(|it| !is_remote(it));
         Ok(volumes.filter_map(|volume| volume["Name"].as_str().map(str::to_owned)).collect())
+    }
+
+    /// Returns the names of all volumes in this machine's engine.
+    pub(crate) fn volume_names(&self) -> Result<Vec<String>, Failure> {
+        let listed: Value = self.call(async |engine| engine.json(&Request::get("/volumes")).await)?;
+        let volumes = listed["Volumes"].as_array().into_iter().flatten();
+        Ok(volumes.filter_map(|volume| volume["Name"].as_str().map(str::to_owned)).collect())
+    }
+
+    /// Returns the bytes that each volume of this machine's engine takes, by name.
+    pub(crate) fn volume_sizes(&self) -> Result<BTreeMap<String, u64>, Failure> {
+        let mut request = Request::get("/system/df");
+        request.set("type", "volume");
+        let usage: Value = self.call(async |engine| engine.json(&request).await)?;
+        let with_size = |volume: &Value| {
+            Some((volume["Name"].as_str()?.to_owned(), volume["UsageData"]["Size"].as_u64()?))
+        };
+        Ok(usage["Volumes"].as_array().into_iter().flatten().filter_map(with_size).collect())
+    }
+
+    /// Returns the id of the swarm that this manager belongs to.
+    pub(crate) fn swarm_id(&self) -> Result<String, Failure> {
+        let swarm: Value = self.call(async |engine| engine.json(&Request::get("/swarm")).await)?;
+        Ok(swarm["ID"].as_str().unwrap_or_default().to_owned())
     }
 
     /// Sets one field of a node's spec, as `docker node update` does.

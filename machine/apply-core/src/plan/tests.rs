@@ -40,7 +40,7 @@ fn shown(desired: &Desired, observed: &Observed, prune: bool) -> String {
     let plan = plan(desired, observed, prune);
     let notes = plan.notes.iter().map(|note| note.to_string().split(':').next().unwrap().to_owned());
     let lines: Vec<_> = plan.steps.iter().map(ToString::to_string).chain(notes).collect();
-    lines.join("; ").replace(" with its volumes", "")
+    lines.join("; ")
 }
 
 #[test]

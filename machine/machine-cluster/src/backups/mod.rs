@@ -41,6 +41,15 @@ pub fn set(context: &Context, name: &MachineName, settings: &Settings) -> Result
     Ok(())
 }
 
+/// Fails if the managers have not stored that volumes are uploaded. Older managers drop that setting.
+pub fn require_volume_uploads(context: &Context, name: &MachineName) -> Result<(), Failure> {
+    if settings(context, name)?.uploads_volumes() {
+        return Ok(());
+    }
+    Err(Failure::new(format!("a manager of cluster `{name}` is too old to back up volumes"))
+        .hint("upgrade all machines with `rmachine upgrade`"))
+}
+
 /// Returns the backup reports of the `chosen` machines, without needing a quorum. Workers, older managers and machines
 /// that do not respond are omitted.
 pub fn reports(kv: &Kv, chosen: impl Fn(&MachineName) -> bool) -> BTreeMap<MachineName, Report> {

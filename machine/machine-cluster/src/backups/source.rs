@@ -15,9 +15,10 @@ use machine_control::machine::Machine;
 use machine_control::ssh;
 use machine_control::tasks::runtime;
 use machine_provision::quote;
+use swarm_api::volumes::Volume;
 
 use super::data_key::DataKey;
-use crate::kubernetes;
+use crate::{kubernetes, replacement};
 
 /// A backup that has been fetched completely.
 pub struct Fetched {
@@ -82,6 +83,24 @@ impl Fetched {
         Ok(fetched)
     }
 
+    /// Returns where the backup came from.
+    pub fn origin(&self) -> &str {
+        &self.origin
+    }
+
+    /// Removes the floating addresses from the backup, so that a restored copy leaves them to the original cluster.
+    pub fn without_addresses(self, context: &Context) -> Result<Self, Failure> {
+        let mut snapshot = replacement::open_snapshot(context, &self.snapshot)?;
+        let edit = || {
+            for address in snapshot.get_prefix(floating_core::PREFIX)? {
+                snapshot.delete(String::from_utf8_lossy(&address.key).into_owned())?;
+            }
+            snapshot.encode()
+        };
+        let snapshot = edit().map_err(|error| Failure::because("could not read the snapshot", &error))?;
+        Ok(Self { snapshot, ..self })
+    }
+
     fn decrypt(origin: String, input: impl Read, key: &Path) -> Result<Self, Failure> {
         let (snapshot, keys) = archive::unpack(input, &read_key(key)?).map_err(|error| {
             Failure::new(format!("could not open {origin} with {}: {error:#}", key.display()))
@@ -124,6 +143,13 @@ pub fn list(bucket: &Bucket) -> Result<Vec<Backup>, Failure> {
     })
 }
 
+/// Returns the records of the volumes that have a backup in a bucket.
+pub fn volumes(bucket: &Bucket) -> Result<Vec<Volume>, Failure> {
+    let listed = runtime()?.block_on(async { backup_store::volumes::list(&S3::new(bucket)?).await });
+    let entries = listed.map_err(|error| Failure::new(format!("{}: {error:#}", bucket.location)))?;
+    Ok(entries.into_iter().map(|entry| entry.volume).collect())
+}
+
 /// Returns the location and the name of the backup to restore.
 fn choose(bucket: &Bucket) -> Result<(Bucket, String), Failure> {
     let mut place = bucket.clone();
@@ -150,7 +176,8 @@ fn choose(bucket: &Bucket) -> Result<(Bucket, String), Failure> {
     }
 }
 
-fn read_key(file: &Path) -> Result<PrivateKeys, Failure> {
+/// Reads the file with the private keys of encrypted backups.
+pub fn read_key(file: &Path) -> Result<PrivateKeys, Failure> {
     let text = text_input::read(file)
         .map_err(|error| Failure::because(format!("could not read {}", file.display()), &error))?;
     PrivateKeys::parse(&text)

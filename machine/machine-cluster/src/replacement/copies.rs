@@ -102,7 +102,7 @@ pub(crate) fn keep_earlier(file: &Path) -> Result<(), Failure> {
     kubernetes::backup::move_keys(file, &kept)
 }
 
-pub(super) fn open(context: &Context, bytes: &[u8]) -> Result<Snapshot, Failure> {
+pub(crate) fn open(context: &Context, bytes: &[u8]) -> Result<Snapshot, Failure> {
     let open = || {
         let mut file = tempfile::tempfile_in(context.store.root())?;
         file.write_all(bytes)?;

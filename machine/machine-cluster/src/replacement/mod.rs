@@ -27,7 +27,7 @@ use crate::keyring::Keyring;
 use crate::kv::{Kv, eventually};
 use crate::unfinished::{Command, Note};
 use crate::{applications, backup, joined, turn, users};
-pub(crate) use copies::{StoreCopy, keep_earlier};
+pub(crate) use copies::{StoreCopy, keep_earlier, open as open_snapshot};
 pub(crate) use manager::Manager;
 
 /// How long to wait for the members to read the snapshot and elect a leader.

@@ -7,14 +7,15 @@ mod digests;
 pub(super) mod export;
 mod host;
 mod input;
-mod losses;
 mod objects;
 mod observe;
 mod options;
+mod restore;
 mod stacks;
 mod steps;
 mod units;
 mod users;
+mod volumes;
 
 use std::fs::{File, TryLockError};
 use std::path::PathBuf;
@@ -30,6 +31,9 @@ use machine_control::confirm::ask;
 use machine_control::context::{Context, variable};
 use machine_control::failure::Failure;
 use machine_types::MachineName;
+use volumes::Consequences;
+
+use crate::volumes::departure::DestroyVolumes;
 
 /// The maximum number of planning rounds. Repairs take up to four rounds, and a new machine may need more because it
 /// can reveal further differences from the file.
@@ -54,6 +58,26 @@ pub(crate) struct Apply {
     /// be changed
     #[arg(long)]
     prune: bool,
+    #[command(flatten)]
+    destroy: DestroyVolumes,
+    /// Let this new volume start empty, although it seems to replace another; may
+    /// be repeated
+    #[arg(long, value_name = "VOLUME")]
+    start_empty: Vec<String>,
+    /// Rebuild a lost cluster: create the machines, restore the store and the
+    /// volumes from the file's bucket, and then apply the rest
+    #[arg(long, requires = "key", conflicts_with = "machines_only")]
+    restore: bool,
+    /// With --restore, the file with the private key of the backups
+    #[arg(long, value_name = "FILE", requires = "restore")]
+    key: Option<PathBuf>,
+    /// With --restore, the backup of the store to use [default: the newest]
+    #[arg(long, value_name = "URL", requires = "restore")]
+    backup: Option<backup_core::Location>,
+    /// With --restore, build a copy beside the original: it takes no floating
+    /// address, and never writes to the bucket
+    #[arg(long, requires = "restore")]
+    rehearsal: bool,
     /// Confirm that the cluster does not exist yet, which allows erasing its servers
     #[arg(long)]
     new: bool,
@@ -75,6 +99,8 @@ struct Run<'a> {
     input: &'a Input,
     cluster: &'a MachineName,
     timeout: Duration,
+    /// Whether to leave out everything but the machines.
+    machines_only: bool,
 }
 
 pub(crate) fn run(context: &Context, args: &Apply) -> Result<ExitCode, Failure> {
@@ -82,9 +108,14 @@ pub(crate) fn run(context: &Context, args: &Apply) -> Result<ExitCode, Failure> 
         say!("{:#}", host::schema()?);
         return Ok(ExitCode::SUCCESS);
     }
-    let input = &Input::read(&args.file)?;
+    let mut input = Input::read(&args.file)?;
+    if args.rehearsal {
+        restore::make_rehearsal(&mut input);
+    }
+    let input = &input;
     let cluster = &input.file.name;
-    let run = Run { context, args, input, cluster, timeout: Duration::from_secs(args.timeout.into()) };
+    let timeout = Duration::from_secs(args.timeout.into());
+    let run = Run { context, args, input, cluster, timeout, machines_only: args.machines_only };
     scaled_timeout::set(requested_timeout(&run));
     check_access(&run)?;
     let _lock = if args.dry_run { None } else { Some(lock(context, cluster)?) };
@@ -94,23 +125,41 @@ pub(crate) fn run(context: &Context, args: &Apply) -> Result<ExitCode, Failure> 
     }
     let _turn = if args.dry_run { None } else { Some(turn::take(context, cluster, "apply")?) };
     let _keys = kubernetes::borrowed::keys(context, cluster);
+    match &args.key {
+        Some(key) => restore::run(&run, key),
+        None => converge(&run),
+    }
+}
+
+/// Plans and performs until the cluster matches its file.
+fn converge(run: &Run<'_>) -> Result<ExitCode, Failure> {
+    let Run { args, cluster, .. } = run;
     let mut done = Vec::new();
+    let mut unused_consents = Vec::from_iter(args.destroy.words.iter().chain(&args.start_empty));
     for _ in 0..MAX_PLANS {
-        let (desired, observed) = observe::both_sides(&run, &done)?;
+        let (desired, observed) = observe::both_sides(run, &done)?;
         let plan = apply_core::plan(&desired, &observed, args.prune);
         if plan.steps.is_empty() {
-            return conclude(&run, &plan, !done.is_empty());
+            for word in unused_consents {
+                eprintln!(
+                    "warning: no step destroyed or created a volume `{word}`, so its flag had no effect"
+                );
+            }
+            return conclude(run, &plan, !done.is_empty());
         }
         refuse_repetition(&plan, &done)?;
-        print(&run, &plan, observed.machines.is_empty());
+        let volumes = Consequences::of(run, &plan, &observed)?;
+        unused_consents.retain(|word| !volumes.concerns(word));
+        print(run, &plan, &volumes, observed.machines.is_empty());
+        volumes.check(run)?;
         if args.dry_run {
-            return exit_code(&run, plan.notes.iter().any(Note::is_problem));
+            return exit_code(run, plan.notes.iter().any(Note::is_problem));
         }
-        checks::before_plan(&run, &plan)?;
+        checks::before_plan(run, &plan)?;
         if !args.yes && !ask("Apply this plan?")? {
             return Err(Failure::new("the plan was not applied").hint("`--yes` skips the question"));
         }
-        steps::perform(&run, &plan, observed.voters - observed.serving)?;
+        steps::perform(run, &plan, &volumes, observed.voters - observed.serving)?;
         done.extend(plan.steps);
     }
     Err(Failure::new(format!("cluster `{cluster}` keeps changing"))
@@ -148,13 +197,11 @@ fn check_access(run: &Run<'_>) -> Result<(), Failure> {
     Ok(())
 }
 
-fn print(run: &Run<'_>, plan: &Plan, is_new: bool) {
+fn print(run: &Run<'_>, plan: &Plan, volumes: &Consequences, is_new: bool) {
     let cluster = run.cluster;
     say!("Plan for {}cluster {cluster}:", if is_new { "the new " } else { "" });
     plan.steps.iter().for_each(|step| say!("  {step}"));
-    for loss in plan.steps.iter().filter_map(|step| losses::of(run.context, step)) {
-        say!("warning: {loss}");
-    }
+    volumes.lines().iter().for_each(|line| say!("{line}"));
     stacks::warnings(run, plan).iter().for_each(|warning| say!("warning: {warning}"));
     if plan.is_partial {
         say!("The rest can be planned only after that.");
@@ -172,13 +219,13 @@ fn conclude(run: &Run<'_>, plan: &Plan, has_changed: bool) -> Result<ExitCode, F
     }
     let mut notes: Vec<String> = plan.notes.iter().map(ToString::to_string).collect();
     let mut has_problem = plan.notes.iter().any(Note::is_problem);
-    if !run.args.machines_only {
+    if !run.machines_only {
         notes.extend(users::notes(run)?);
         let problems = lasting_problems(run, if has_changed { SETTLE_SECONDS } else { 0 })?;
         has_problem |= !problems.is_empty();
         notes.extend(problems);
     }
-    if notes.is_empty() && run.args.machines_only {
+    if notes.is_empty() && run.machines_only {
         say!("The machines of cluster {} match {}.", run.cluster, run.args.file.display());
     } else if notes.is_empty() {
         say!("Cluster {} matches {}.", run.cluster, run.args.file.display());

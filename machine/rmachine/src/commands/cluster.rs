@@ -7,6 +7,7 @@ mod backups;
 mod bucket;
 mod bundle;
 mod cert;
+mod leave;
 mod login;
 mod port;
 mod power;
@@ -20,7 +21,7 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 use machine_cluster::kv::Kv;
 use machine_cluster::quorum::require_majority;
-use machine_cluster::{cluster, join, keys, kubernetes, leave, recover, roster, routing, turn};
+use machine_cluster::{cluster, join, keys, kubernetes, recover, roster, routing, turn};
 use machine_control::context::Context;
 use machine_control::failure::Failure;
 use machine_types::MachineName;
@@ -66,7 +67,7 @@ enum Action {
     /// Add existing machines to a cluster; local machines restart once
     Join(Join),
     /// Remove machines from their cluster; they keep running
-    Leave(Leave),
+    Leave(leave::Leave),
     /// Add Kubernetes to a cluster, or upgrade it
     Kubernetes(Kubernetes),
     /// Start all stopped machines of a cluster
@@ -149,15 +150,6 @@ struct Kubernetes {
 }
 
 #[derive(Debug, Args)]
-struct Leave {
-    /// Names of machines
-    #[arg(required = true, value_name = "MACHINE")]
-    machines: Vec<MachineName>,
-    #[command(flatten)]
-    force: Force,
-}
-
-#[derive(Debug, Args)]
 struct Recover {
     /// Name of the cluster
     name: MachineName,
@@ -223,6 +215,7 @@ pub(crate) fn run(context: &Context, args: &ClusterArgs) -> Result<ExitCode, Fai
                 join::join_with(context, &args.name, machine, terms, bring_up)?;
             }
             kubernetes::setup::add_nodes(context, &args.name, &args.machines)?;
+            crate::volumes::lost::restore_on_new_machines(context, &args.name);
             Ok(ExitCode::SUCCESS)
         }
         Action::Kubernetes(args) => {
@@ -231,7 +224,7 @@ pub(crate) fn run(context: &Context, args: &ClusterArgs) -> Result<ExitCode, Fai
             kubernetes::setup::install(context, &args.name, &args.flags.request()?, limit)?;
             Ok(ExitCode::SUCCESS)
         }
-        Action::Leave(args) => leave::leave(context, &args.machines, args.force.answer()),
+        Action::Leave(args) => leave::run(context, args),
         Action::Start(args) => power::start(context, args),
         Action::Stop(args) => power::stop(context, &args.name),
         Action::Recover(args) => {

@@ -115,6 +115,9 @@ pub(crate) fn run(context: &Context, args: &Create) -> Result<ExitCode, Failure>
         );
     }
     drop(locks);
+    if !is_new_cluster {
+        crate::volumes::lost::restore_on_new_machines(context, &cluster);
+    }
     kubernetes::finish(context, args, request.as_ref(), &all)
 }
 

@@ -49,6 +49,7 @@ pub(crate) mod swarm;
 pub(crate) mod tools;
 pub(crate) mod upgrade;
 pub(crate) mod use_machine;
+mod volume;
 
 use std::process::ExitCode;
 
@@ -239,6 +240,8 @@ commands! {
     Use(use_machine::Use) => use_machine::run,
     /// Print the version of rmachine, or of a machine's engine
     Version(show::Optional) => show::version,
+    /// List, move, back up and restore the volumes of a cluster
+    Volume(volume::VolumeArgs) => volume::run,
     /// Shut a machine down together with the workstation
     #[command(hide = true)]
     WatchMachine(background::Watch) => |context, args| watcher::run(context, &args.name),

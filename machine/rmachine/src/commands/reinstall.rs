@@ -24,6 +24,7 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use super::create::{self, Create, prepare};
+use crate::volumes::departure::{self, Action, DestroyVolumes, Request};
 
 /// The file in the machine's directory that holds the reinstallation plan. It exists from the user's confirmation until
 /// the reinstallation is complete.
@@ -58,6 +59,8 @@ pub(crate) struct Reinstall {
     /// computer
     #[arg(long, value_name = "ADDRESS")]
     metal_address: Option<String>,
+    #[command(flatten)]
+    destroy: DestroyVolumes,
 }
 
 /// The facts that are saved for resuming an interrupted reinstallation, because a repeated command could no longer
@@ -77,6 +80,15 @@ struct Membership {
 }
 
 pub(crate) fn run(context: &Context, args: &Reinstall) -> Result<ExitCode, Failure> {
+    reinstall(context, args, false)
+}
+
+/// Reinstalls a machine whose volumes the caller takes care of.
+pub(super) fn run_evacuated(context: &Context, args: &Reinstall) -> Result<ExitCode, Failure> {
+    reinstall(context, args, true)
+}
+
+fn reinstall(context: &Context, args: &Reinstall, is_evacuated: bool) -> Result<ExitCode, Failure> {
     let name = known(&args.name)?;
     let _turns = machine_cluster::turn::take_around(context, std::slice::from_ref(&name), "reinstall")?;
     let machine = Machine::load(context, &name)?;
@@ -85,7 +97,7 @@ pub(crate) fn run(context: &Context, args: &Reinstall) -> Result<ExitCode, Failu
         Some(plan) if !machine.record.is_complete() => {
             create::run(context, &args.for_create(&machine, &plan)?)?
         }
-        stored => begin(context, args, &machine, stored)?,
+        stored => begin(context, args, &machine, stored, is_evacuated)?,
     };
     remove_file(&path)?;
     Ok(code)
@@ -96,6 +108,7 @@ fn begin(
     args: &Reinstall,
     machine: &Machine,
     stored: Option<Plan>,
+    is_evacuated: bool,
 ) -> Result<ExitCode, Failure> {
     let name = &machine.record.name;
     let record = unfinished_record(machine)?;
@@ -106,18 +119,27 @@ fn begin(
     let create = args.for_create(machine, &plan)?;
     let extra = create.ignition.as_deref().map(ignition::read).transpose()?;
     create::engine::check(machine.kind, &create, extra.as_ref())?;
+    let volumes = if is_evacuated {
+        departure::Plan::default()
+    } else {
+        Request::new(slice::from_ref(name), Action::Erase, &args.destroy.words).plan(context)?
+    };
+    volumes.present(&args.destroy.words)?;
     if !args.yes && !confirmed(name)? {
         return Err(Failure::new(format!("`{name}` was not reinstalled")).hint("`-y` skips the question"));
     }
     // Run the driver's checks while the machine is still intact. The driver's PXE server keeps running until this
     // function returns.
     let _prepared = prepare::prepare_from(context, machine.kind, &create, name, Some(record.clone()))?;
+    volumes.evacuate(context)?;
     machine_store::write_atomic(
         &machine.place.dir.join(PLAN),
         &serde_json::to_vec(&plan).expect("a plan is plain JSON"),
         0o600,
     )?;
     retire(context, machine, &record)?;
+    // The computer must be installed even if its former volumes still need attention.
+    machine_control::failure::warn(volumes.settle(context));
     create::run(context, &create)
 }
 
@@ -174,7 +196,7 @@ fn membership(context: &Context, machine: &Machine) -> Result<Option<Membership>
 
 fn confirmed(name: &MachineName) -> Result<bool, Failure> {
     eprintln!("About to reinstall {name}");
-    eprintln!("WARNING: This erases its system disk, with all containers, images and volumes.");
+    eprintln!("WARNING: This erases its system disk, with all containers, images and remaining volumes.");
     ask("Are you sure?")
 }
 

@@ -22,6 +22,8 @@ use machine_store::{StoreError, write_atomic};
 use machine_types::MachineName;
 use machine_workstation::{autostart, socket};
 
+use crate::volumes::departure::{Action, DestroyVolumes, Request};
+
 /// Flags of `rm`.
 #[derive(Debug, Args)]
 pub(crate) struct Rm {
@@ -37,6 +39,8 @@ pub(crate) struct Rm {
     /// Also erase a physical computer's system disk, and power the computer off
     #[arg(long)]
     erase: bool,
+    #[command(flatten)]
+    destroy: DestroyVolumes,
 }
 
 pub(crate) fn run(context: &Context, args: &Rm) -> Result<ExitCode, Failure> {
@@ -49,6 +53,11 @@ pub(crate) fn run(context: &Context, args: &Rm) -> Result<ExitCode, Failure> {
     if args.erase {
         each(&removal.machines, |name| check_erase(context, name, args.force))?;
     }
+    let machines = removal.machines.clone();
+    let action = if args.erase { Action::Erase } else { Action::Remove };
+    let request = Request { is_forced: args.force, ..Request::new(&machines, action, &args.destroy.words) };
+    let volumes = request.plan(context)?;
+    volumes.present(&args.destroy.words)?;
     if answer == Answer::Open && !removal.machines.is_empty() && !confirmed(context, args)? {
         // A declined `rm` succeeds, as in docker-machine. With `--erase` it fails, so that no script assumes that the
         // disk was erased.
@@ -57,7 +66,12 @@ pub(crate) fn run(context: &Context, args: &Rm) -> Result<ExitCode, Failure> {
         }
         return Ok(ExitCode::SUCCESS);
     }
-    removal.perform(context).map(|_| ExitCode::SUCCESS)
+    volumes.evacuate(context)?;
+    let mut errors = Vec::from_iter(removal.perform(context).err());
+    if errors.is_empty() || !machines.iter().any(|name| context.store.exists(name)) {
+        errors.extend(volumes.settle(context).err());
+    }
+    Failure::join(errors).map_or(Ok(ExitCode::SUCCESS), Err)
 }
 
 /// Removes these machines and their remains, without contacting clusters that they do not belong to. Returns the names

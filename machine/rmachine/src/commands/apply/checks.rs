@@ -2,7 +2,7 @@
 
 use apply_core::file::Group;
 use apply_core::{Kind, Plan, Step};
-use machine_cluster::cluster;
+use machine_cluster::{backups, cluster};
 use machine_control::drivers;
 use machine_control::failure::Failure;
 use machine_control::joined::provider;
@@ -12,7 +12,7 @@ use uuid::Uuid;
 
 use super::host::JOINED;
 use super::observe::has_record;
-use super::{Run, stacks, steps, users};
+use super::{Run, steps, users};
 use crate::commands::create::{Create, from_file};
 use crate::commands::{set, tools};
 
@@ -36,11 +36,24 @@ pub(super) fn before_plan(run: &Run<'_>, plan: &Plan) -> Result<(), Failure> {
             Step::Add(Kind::Unit, _) | Step::Update(Kind::Unit, _) | Step::Delete(Kind::Unit, _) => {
                 tools::find("fleetctl")?;
             }
-            Step::Update(Kind::Stack, name) if !run.args.prune => stacks::refuse_renaming(run, name)?,
+            Step::Update(Kind::Backups, _) | Step::Add(Kind::Address, _) if !run.args.restore => {
+                refuse_rehearsal(run)?;
+            }
             Step::Add(Kind::User, name) => users::check_network(run, name, are_on_switch)?,
             Step::Update(Kind::User, name) | Step::Delete(Kind::User, name) => users::refuse_own(run, name)?,
             _ => {}
         }
+    }
+    Ok(())
+}
+
+/// Fails if the cluster is a rehearsal, which must take neither the original's addresses nor its bucket.
+fn refuse_rehearsal(run: &Run<'_>) -> Result<(), Failure> {
+    let exists = cluster::find(run.context, run.cluster)?.is_some_and(|record| record.is_bootstrapped());
+    if exists && backups::settings(run.context, run.cluster).is_ok_and(|settings| settings.source.is_some()) {
+        return Err(Failure::new(format!("cluster `{}` is a rehearsal of a restore", run.cluster)).hint(
+            "add `--restore --key FILE --rehearsal`; without `--rehearsal`, it takes over the file's addresses and bucket",
+        ));
     }
     Ok(())
 }

@@ -191,11 +191,12 @@ fn backup_lines(settings: &backup_core::Settings) -> Vec<String> {
         format!("  every: {}", scalar(backup_core::format_every(settings.every))),
         format!("  keep: {}", settings.keep),
     ];
-    if let Some(backup_core::Upload { bucket, recipient, .. }) = &settings.upload {
+    if let Some(backup_core::Upload { bucket, recipient, volumes, .. }) = &settings.upload {
         lines.push(format!("  to: {}", bucket.location));
         lines.extend(bucket.endpoint.iter().map(|url| format!("  endpoint: {}", scalar(url))));
         lines.push(format!("  region: {}", scalar(&bucket.region)));
         lines.push(format!("  recipient: {}", scalar(recipient)));
+        lines.push(format!("  volumes: {}", scalar(if *volumes { "on" } else { "off" })));
         lines.push("  access-key-id: { env: AWS_ACCESS_KEY_ID }".into());
         lines.push("  secret-access-key: { env: AWS_SECRET_ACCESS_KEY }".into());
     }

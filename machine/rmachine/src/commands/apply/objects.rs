@@ -4,7 +4,7 @@
 use apply_core::file::flags::Setting;
 use apply_core::{Desired, Kind, Object};
 use machine_cluster::kv::Kv;
-use machine_cluster::{addresses, backups, kubernetes};
+use machine_cluster::{addresses, kubernetes};
 use machine_control::failure::Failure;
 use machine_kubernetes::Settings;
 
@@ -57,7 +57,7 @@ pub(super) fn observe(run: &Run<'_>) -> Result<Vec<Object>, Failure> {
         objects.extend(held.iter().map(|it| Object::new(Kind::Address, it.address.to_string(), "")));
     }
     if file.backups.is_some() {
-        objects.push(super::backups::object(&backups::settings(run.context, run.cluster)?));
+        objects.push(super::backups::observe(run)?);
     }
     if file.users.is_some() {
         objects.extend(users::observe(run)?);
@@ -86,9 +86,7 @@ pub(super) fn problems(run: &Run<'_>) -> Result<Vec<String>, Failure> {
 pub(super) fn store(run: &Run<'_>, kind: Kind, name: &str) -> Result<(), Failure> {
     let cluster = run.cluster.as_str();
     match kind {
-        Kind::Backups => {
-            run.input.backups.iter().try_for_each(|it| backups::set(run.context, run.cluster, it))
-        }
+        Kind::Backups => super::backups::store(run),
         Kind::Address => cluster_command(run, ["address", "add", cluster, name]),
         Kind::Kubernetes => {
             let settings = run.input.file.kubernetes.iter().flat_map(|(settings, _)| settings);

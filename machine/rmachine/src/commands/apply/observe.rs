@@ -60,7 +60,7 @@ pub(super) fn both_sides(run: &Run<'_>, done: &[Step]) -> Result<(Desired, Obser
     for wanted in &mut desired.machines {
         wanted.release = releases.remove(&wanted.name);
     }
-    if run.args.machines_only {
+    if run.machines_only {
         return Ok((desired, observed));
     }
     objects::desire(run, &mut desired)?;

@@ -18,7 +18,7 @@ use super::input::Input;
 use super::observe::ANSWER_TIMEOUT;
 use crate::manager::Manager;
 
-const NAMESPACE_LABEL: &str = "com.docker.stack.namespace";
+pub(super) const NAMESPACE_LABEL: &str = "com.docker.stack.namespace";
 const AUTOSCALE_LABEL: &str = "rmachine.autoscale.max";
 const IMAGE_ID_LABEL: &str = "rmachine.image-id";
 const DEPLOYED: &str = "deployed";
@@ -98,7 +98,7 @@ pub(super) fn read(input: &Input) -> Result<Vec<Stack>, Failure> {
 /// Returns a warning for everything that is ignored in the files of the stacks that `plan` deploys. A partial plan may
 /// lead to the deployment of any stack.
 pub(super) fn warnings(run: &Run<'_>, plan: &Plan) -> Vec<String> {
-    let may_deploy_any = plan.is_partial && !run.args.machines_only;
+    let may_deploy_any = plan.is_partial && !run.machines_only;
     let mut warnings = Vec::new();
     for Stack { name, ignored, .. } in &run.input.stacks {
         let steps = [Step::Add(Kind::Stack, name.clone()), Step::Update(Kind::Stack, name.clone())];
@@ -157,26 +157,10 @@ pub(super) fn stranded(run: &Run<'_>) -> Result<Vec<String>, Failure> {
     Ok(services.iter().map(|service| name_of(service).to_owned()).collect())
 }
 
-/// Fails if a service seems to have been renamed. Without `--prune`, the renamed service would start while the old
-/// service still runs, and would either get an empty volume or write to the same volume.
-pub(super) fn refuse_renaming(run: &Run<'_>, name: &str) -> Result<(), Failure> {
-    let stack = find(run, name).expect("only the file's stacks are deployed");
-    let services = manager(run)?.list("/services")?;
-    let is_new = |spec: &&Value| services.iter().all(|service| service["Spec"]["Name"] != spec["Name"]);
-    let surplus = services.iter().filter(|service| stack_of(service) == Some(name) && !stack.has(service));
-    for old in surplus {
-        for new in stack.specs.iter().map(|(_, spec)| spec).filter(is_new) {
-            if let Some(volume) = volumes_of(new).intersection(&volumes_of(&old["Spec"])).next() {
-                let new = new["Name"].as_str().unwrap_or_default();
-                let old = name_of(old);
-                return Err(Failure::new(format!(
-                    "the new service `{new}` would not get the data in volume `{volume}` while `{old}` exists"
-                ))
-                .hint(format!("`--prune` removes `{old}` first, and keeps the volume")));
-            }
-        }
-    }
-    Ok(())
+/// Returns the specs of the services of one of the file's stacks.
+pub(super) fn service_specs<'a>(run: &Run<'a>, name: &str) -> impl Iterator<Item = &'a Value> + use<'a> {
+    let specs = find(run, name).into_iter().flat_map(|stack| &stack.specs);
+    specs.filter(|(kind, _)| *kind == "service").map(|(_, spec)| spec)
 }
 
 /// Returns the named volumes that a service's spec mounts.
@@ -226,7 +210,7 @@ fn set_digest(run: &Run<'_>, name: &str, digest: Option<String>) -> Result<(), F
 }
 
 /// Connects to a swarm manager, and waits for it if necessary, since the swarm's leader may have just restarted.
-fn manager(run: &Run<'_>) -> Result<Manager, Failure> {
+pub(super) fn manager(run: &Run<'_>) -> Result<Manager, Failure> {
     eventually(run.context, ANSWER_TIMEOUT, || {
         let manager = Manager::of(run.context, run.cluster, &[])?;
         manager.list("/services").map(|_| manager)

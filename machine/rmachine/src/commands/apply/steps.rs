@@ -3,6 +3,7 @@
 
 use std::process::ExitCode;
 use std::slice;
+use std::time::Duration;
 
 use apply_core::file::Group;
 use apply_core::{Plan, Role, Step};
@@ -16,22 +17,33 @@ use machine_types::MachineName;
 use serde_json::{Value, json};
 
 use super::observe::{ANSWER_TIMEOUT, fleet_id};
+use super::volumes::Consequences;
 use super::{Run, arguments, digests, objects, options};
 use crate::commands::create::{self, Create};
 use crate::commands::set::{self, Set};
 use crate::commands::{self, power, reinstall, rm, upgrade};
 use crate::image;
 use crate::manager::Manager;
+use crate::volumes::lost;
 
 /// Performs the steps of a plan. `silent` is the number of voters that did not answer when the plan was made.
-pub(super) fn perform(run: &Run<'_>, plan: &Plan, mut silent: usize) -> Result<(), Failure> {
+pub(super) fn perform(
+    run: &Run<'_>,
+    plan: &Plan,
+    volumes: &Consequences,
+    mut silent: usize,
+) -> Result<(), Failure> {
     for (index, step) in plan.steps.iter().enumerate() {
         run.context.cancel().check()?;
         if !plan.is_partial {
             silent = wait_for_voters(run, silent)?;
         }
         eprintln!("[{}/{}] {step}", index + 1, plan.steps.len());
-        if let Err(failure) = perform_one(run, step) {
+        let performed = volumes.evacuate(run, step).and_then(|left| {
+            perform_one(run, step)?;
+            left.settle(run.context)
+        });
+        if let Err(failure) = performed {
             failure.print();
             return Err(Failure::new(format!("could not {step}"))
                 .hint("the steps before it are done, and the same command continues")
@@ -51,7 +63,11 @@ fn perform_one(run: &Run<'_>, step: &Step) -> Result<(), Failure> {
         Step::Create { names, .. } => create_machines(run, names),
         Step::Join { name, role } => join(run, name, *role),
         Step::SetRole { name, role } => set_role(run, name, *role),
-        Step::Label { name, labels } => set_on_node(run, name, "Labels", &json!(labels)),
+        Step::Label { name, labels } => {
+            set_on_node(run, name, "Labels", &json!(labels))?;
+            // The volume of a lost machine may have been waiting for a machine with these labels.
+            lost::restore_consented(context, run.cluster, Duration::ZERO)
+        }
         Step::Set { name, keys } => {
             set::run(context, &set_arguments(run, name, keys)?)?;
             digests::update(run, name, keys)
@@ -205,7 +221,7 @@ fn reinstall(run: &Run<'_>, name: &MachineName) -> Result<ExitCode, Failure> {
     let config = tempfile::NamedTempFile::new().map_err(failed)?;
     std::fs::write(&config, &options["ignition"]).map_err(failed)?;
     let flag = format!("--ignition={}", config.path().display());
-    reinstall::run(run.context, &arguments([name.as_str(), "-y", &flag])?)
+    reinstall::run_evacuated(run.context, &arguments([name.as_str(), "-y", &flag])?)
 }
 
 fn remove(run: &Run<'_>, name: &MachineName) -> Result<ExitCode, Failure> {

@@ -67,8 +67,12 @@ struct Set {
     recipient: Option<String>,
     #[command(flatten)]
     provider: Provider,
+    /// Whether uploads include the volumes of services [default: on for the
+    /// first bucket; otherwise unchanged]
+    #[arg(long, value_parser = ["on", "off"], value_name = "on|off")]
+    volumes: Option<String>,
     /// Stop uploading backups; existing backups stay in the bucket
-    #[arg(long, conflicts_with_all = ["to", "recipient", "endpoint", "region"])]
+    #[arg(long, conflicts_with_all = ["to", "recipient", "endpoint", "region", "volumes"])]
     no_upload: bool,
 }
 
@@ -129,8 +133,15 @@ fn set(context: &Context, args: &Set) -> Result<(), Failure> {
     settings.every = args.every.unwrap_or(present.every);
     settings.keep = args.keep.unwrap_or(present.keep);
     settings.upload = if args.no_upload { None } else { upload(args, present.upload.as_ref())? };
+    if settings.upload.is_some() {
+        settings.source = None;
+    }
     if settings != present {
         backups::set(context, &args.cluster, &settings)?;
+        if args.volumes.as_deref() == Some("on") {
+            backups::require_volume_uploads(context, &args.cluster)?;
+        }
+        settings = backups::settings(context, &args.cluster)?;
     }
     print_settings(&settings);
     Ok(())
@@ -146,23 +157,37 @@ fn upload(args: &Set, present: Option<&Upload>) -> Result<Option<Upload>, Failur
                 Failure::new("only uploaded backups are encrypted").hint("add `--to s3://BUCKET/PREFIX`")
             );
         }
+        (None, None) if args.volumes.is_some() => {
+            return Err(
+                Failure::new("volumes are backed up only to a bucket").hint("add `--to s3://BUCKET/PREFIX`")
+            );
+        }
         (None, None) => return args.provider.require_unused().map(|()| None),
     };
     let recipient = args.recipient.as_ref().or(present.map(|upload| &upload.recipient)).ok_or_else(|| {
         Failure::new("uploaded backups need a key")
             .hint("add `--recipient \"$(rmachine cluster backups keygen backup.key)\"`")
     })?;
-    Upload::new(args.provider.apply_to(bucket), recipient).map(Some).map_err(Failure::new)
+    let mut upload = Upload::new(args.provider.apply_to(bucket), recipient).map_err(Failure::new)?;
+    upload.volumes = match &args.volumes {
+        Some(choice) => choice == "on",
+        None => present.is_none_or(|present| present.volumes),
+    };
+    Ok(Some(upload))
 }
 
 fn print_settings(settings: &Settings) {
     say!("every: {}\nkeep: {}", format_every(settings.every), settings.keep);
-    let Some(Upload { bucket, recipient, .. }) = &settings.upload else { return };
+    if let Some(source) = &settings.source {
+        say!("only reads: {}", source.location);
+    }
+    let Some(Upload { bucket, recipient, volumes, .. }) = &settings.upload else { return };
     say!("to: {}", bucket.location);
     if let Some(endpoint) = &bucket.endpoint {
         say!("endpoint: {endpoint}");
     }
     say!("region: {}\nrecipient: {recipient}", bucket.region);
+    say!("volumes: {}", if *volumes { "on" } else { "off" });
 }
 
 /// Lists a cluster's backups. The backups on the managers are printed even if the bucket cannot be listed, for example

@@ -18,6 +18,7 @@ use machine_driver::Scope;
 use machine_types::MachineName;
 
 use crate::commands::rm::remove_all;
+use crate::volumes::departure::{Action, DestroyVolumes, Request};
 
 /// The timeout for listing the machines that joined by themselves.
 const LIST_TIMEOUT: Duration = Duration::from_secs(10);
@@ -34,6 +35,8 @@ pub(super) struct Remove {
     /// works only on the workstation that created the cluster
     #[arg(long, short)]
     force: bool,
+    #[command(flatten)]
+    given_up: DestroyVolumes,
 }
 
 pub(super) fn run(context: &Context, args: &Remove) -> Result<ExitCode, Failure> {
@@ -68,6 +71,11 @@ pub(super) fn run(context: &Context, args: &Remove) -> Result<ExitCode, Failure>
     }
     machines.sort();
     machines.dedup();
+    let given_up = &args.given_up.words;
+    let is_forced = args.force || !args.destroy;
+    Request { is_forced, ..Request::new(&machines, Action::Remove, given_up) }
+        .plan(context)?
+        .present(given_up)?;
     if args.destroy && !machines.is_empty() {
         let fates = check(context, name, &machines)?;
         if !args.force {

@@ -37,6 +37,10 @@ pub(super) struct Report {
     pub(super) applications: Vec<String>,
     /// The notes on volumes. The flag is true if a replica is waiting for its data.
     pub(super) volumes: Vec<(String, bool)>,
+    /// The records of the volumes. It is empty if the managers keep none, or do not answer.
+    pub(super) volume_records: volume_health::Listing,
+    /// The time at which the report was collected.
+    pub(super) time: swarm_api::Timestamp,
     pub(super) addresses: Vec<Summary>,
     pub(super) backups: BTreeMap<MachineName, backup_core::report::Report>,
     /// The notes on updates that concern no single machine.

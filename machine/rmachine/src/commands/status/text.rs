@@ -54,6 +54,7 @@ pub(super) fn print(seen: &Value) {
         say!("");
         put!("{}", align(&lines));
     }
+    print_volumes(&seen["VolumeBackups"]);
     print_kubernetes(&seen["Kubernetes"]);
     for address in seen["Addresses"].as_array().into_iter().flatten().filter(|it| it["Holder"].is_string()) {
         say!("address: {} is held by {}", text(&address["Address"]), text(&address["Holder"]));
@@ -64,13 +65,17 @@ pub(super) fn print(seen: &Value) {
     for note in seen["Updates"].as_array().into_iter().flatten() {
         say!("update: {}", text(note));
     }
+    let scope = if seen["VolumeBackups"].is_array() { " (the store only)" } else { "" };
     for (place, time) in seen["Backups"].as_object().into_iter().flatten() {
         let minutes =
             (OffsetDateTime::now_utc().unix_timestamp() - time.as_i64().unwrap_or_default()).max(0) / 60;
-        say!("backup: to {place}, {} h {} min ago", minutes / 60, minutes % 60);
+        say!("backup: to {place}, {} h {} min ago{scope}", minutes / 60, minutes % 60);
     }
     for note in seen["Volumes"].as_array().into_iter().flatten() {
         say!("{} {}", red("volume:"), text(note));
+    }
+    for note in seen["Notes"].as_array().into_iter().flatten() {
+        say!("note: {}", text(note));
     }
     for problem in seen["Problems"].as_array().into_iter().flatten() {
         say!("{} {}", red("problem:"), text(problem));
@@ -84,6 +89,22 @@ pub(super) fn print(seen: &Value) {
         }
         kernels.iter().for_each(|(kernel, names)| eprintln!("{}: {kernel}", names.join(", ")));
     }
+}
+
+fn print_volumes(seen: &Value) {
+    let Some(volumes) = seen.as_array() else { return };
+    let mut lines = vec![["VOLUME", "MACHINE", "LAST BACKUP"].map(str::to_owned).to_vec()];
+    for volume in volumes {
+        let [name, machine] =
+            ["Name", "Machine"].map(|key| volume[key].as_str().unwrap_or_default().to_owned());
+        let backup = match serde_json::from_value(volume["LastBackup"].clone()) {
+            Ok(time) => format!("{} ago", volume_health::age(time, crate::volumes::now())),
+            Err(_) => "never".to_owned(),
+        };
+        lines.push(vec![name, machine, backup]);
+    }
+    say!("");
+    put!("{}", align(&lines));
 }
 
 fn print_kubernetes(seen: &Value) {

@@ -8,6 +8,7 @@ use machine_cluster::kv::KvMember;
 use machine_cluster::liveness::absence;
 use machine_types::State;
 use serde_json::{Value, json};
+use swarm_api::volumes::Volume;
 
 use super::report::{MachineReport, Report};
 
@@ -48,10 +49,27 @@ pub(super) fn of(report: &Report) -> Value {
     if !volumes.is_empty() {
         seen["Volumes"] = json!(volumes);
     }
+    let records = &report.volume_records;
+    if !records.volumes.is_empty() {
+        seen["VolumeBackups"] = records.volumes.iter().map(|status| volume_row(&status.volume)).collect();
+    }
+    if let Some(advice) = records.advice(report.quorum.cluster.as_str()) {
+        seen["Notes"] = json!([advice]);
+    }
     if let Some(kubernetes) = &report.kubernetes {
         seen["Kubernetes"] = kubernetes.clone();
     }
     seen
+}
+
+fn volume_row(volume: &Volume) -> Value {
+    json!({
+        "Id": volume.id,
+        "Name": volume.name,
+        "Machine": volume.hostname,
+        "Users": volume.users,
+        "LastBackup": volume.last_backup.as_ref().map(|backup| backup.time),
+    })
 }
 
 fn row(report: &Report, machine: &MachineReport) -> Value {
@@ -91,6 +109,11 @@ fn problems(report: &Report) -> Vec<String> {
     problems.extend(of_store(report));
     problems
         .extend(report.volumes.iter().filter(|(_, is_waiting)| *is_waiting).map(|(note, _)| note.clone()));
+    for status in &report.volume_records.volumes {
+        for problem in report.volume_records.problems(status, cluster.as_str(), report.time) {
+            problems.push(format!("volume {}: {}: {}", status.volume.name, problem.reason, problem.remedy));
+        }
+    }
     for machine in &report.machines {
         let name = &machine.name;
         problems.extend(machine.problems.iter().map(|problem| format!("`{name}`: {problem}")));

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use machine_cluster::health::Clock;
 use machine_core::quorum::{Quorum, Voter};
+use volume_health::{Listing, Uploads};
 
 use super::*;
 
@@ -52,6 +53,8 @@ fn healthy() -> Report {
         unfinished: Vec::new(),
         applications: Vec::new(),
         volumes: Vec::new(),
+        volume_records: Listing::default(),
+        time: swarm_api::Timestamp(86_400_000_000_000),
         addresses: Vec::new(),
         backups: BTreeMap::new(),
         updates: Vec::new(),
@@ -91,6 +94,24 @@ fn each_fault_is_one_problem_and_makes_the_cluster_unhealthy() {
         assert!(found.len() == 1 && found[0].contains(text), "{text}: {found:?}");
         assert_eq!(of(&report)["Healthy"], false, "{text}");
     }
+}
+
+#[test]
+fn a_volume_without_a_backup_is_a_problem_only_where_volumes_are_uploaded() {
+    let seen = |uploads| {
+        let volume_records = Listing::new(vec![crate::volumes::example("data", "a")], uploads);
+        of(&Report { volume_records, ..healthy() })
+    };
+    for uploads in [Uploads::NoBucket, Uploads::Off] {
+        let seen = seen(uploads);
+        assert_eq!(seen["Healthy"], true);
+        assert_eq!(seen["VolumeBackups"][0]["Name"], "data");
+        assert!(seen["Notes"][0].as_str().unwrap().starts_with("volumes are not backed up"));
+    }
+    assert_eq!(
+        seen(Uploads::On { every_seconds: 3600 })["Problems"],
+        json!(["volume data: it has no backup: `rmachine volume backup data --cluster demo` takes one now"])
+    );
 }
 
 #[test]

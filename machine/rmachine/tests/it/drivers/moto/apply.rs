@@ -69,7 +69,7 @@ fn machines_follow_their_file() {
     exported_file_changes_nothing(&cloud);
 
     edit(&cloud, r"/\[a\]/d; /\[c\]/s/manager/worker/");
-    apply(&cloud, "--prune", "make c a worker; remove machine a with its volumes");
+    apply(&cloud, "--prune", "make c a worker; remove machine a");
     assert_eq!(cloud.ok("rmachine ls -q; rmachine kvctl get kept --print-value-only"), "b\nc\nyes");
     cloud.eventually("rmachine status --cluster prod");
 }
@@ -133,7 +133,7 @@ fn what_does_not_run_is_a_problem(cloud: &Cloud) {
     cloud.ok("sed -i 's/busybox, echo/&, again/' git/db.yaml");
     apply(cloud, "", "update stack s");
     cloud.ok("sed -i 's/ db:/ pg:/' git/db.yaml");
-    cloud.prints("! rmachine apply -y git/cluster.yaml", "`s_pg` would not get the data");
+    cloud.prints("! rmachine apply -y git/cluster.yaml", "`s_pg` would write to volume s_data");
     cloud.ok("sed -i 's/ pg:/ db:/' git/db.yaml");
     cloud.prints("rmachine fleetctl drain a", "s_db.1 stops until it can return to its volume s_data");
     cloud.eventually("rmachine status --cluster prod | grep 'problem: s_db.1: waits for'");
@@ -202,8 +202,7 @@ fn a_job_applies_the_file_with_nothing_but_its_token() {
     cloud.prints("! rmachine apply -y git/cluster.yaml", "cannot change engine-label of w from here");
     cloud.ok("printf 'variant: fcos\\nversion: 1.5.0\\n' > git/host.bu");
     edit(&cloud, "s/role: worker/&, ignition: host.bu/");
-    let output =
-        apply(&cloud, "--prune", "remove machine w with its volumes to change its ignition; create worker w");
+    let output = apply(&cloud, "--prune", "remove machine w to change its ignition; create worker w");
     assert!(output.contains("volumes of w is destroyed: rows"), "{output}");
     next_job();
     assert_eq!(apply(&cloud, "--prune", ""), "Cluster prod matches git/cluster.yaml.");
@@ -245,7 +244,7 @@ machines:
     cloud.configure("ip -n w route add blackhole 10.7.0.254");
     cloud.prints("! rmachine apply -y --prune git/cluster.yaml", "w is left alone");
     cloud.configure("ip -n w route del blackhole 10.7.0.254");
-    apply(&cloud, "--prune", "remove machine w with its volumes");
+    apply(&cloud, "--prune", "remove machine w");
 }
 
 #[test]

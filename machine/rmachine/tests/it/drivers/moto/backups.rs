@@ -1,5 +1,4 @@
-//! Tests scheduled backups and the manual's restic example. SeaweedFS provides the bucket, and Debian's `age` decrypts
-//! the backups.
+//! Tests scheduled backups. SeaweedFS provides the bucket, and Debian's `age` decrypts the backups.
 
 use super::rig::Cloud;
 
@@ -238,39 +237,4 @@ fn a_demoted_manager_keeps_no_backup(cloud: &Cloud) {
     cloud.ok(&format!("{DOCKER} node demote b"));
     cloud.eventually("files=$(rmachine ssh b sudo ls /var/lib/fleet/backups); test -z \"$files\"");
     cloud.eventually(NOW);
-}
-
-#[test]
-#[ignore = "needs root and moto: `cargo xtask test` provides for it"]
-fn the_restic_example_brings_back_a_volume() {
-    let Some(cloud) = Cloud::start() else { return };
-    cloud.start_s3();
-    cloud.add_tool("restic", "restic");
-    cloud.create_prod("a");
-    let example = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/examples/volume-backups");
-    for file in ["stack.yml", "restic.sh"] {
-        std::fs::copy(format!("{example}/{file}"), cloud.path("home").join(file)).unwrap();
-    }
-    cloud.ok(&format!(
-        "mkdir -p root/bin root/tmp; cp ../tools/restic /usr/bin/busybox root/bin
-         for name in sh hostname sleep; do ln -s busybox root/bin/$name; done
-         cp --parents $(ldd ../tools/restic | grep -o '/[^ ]*') root
-         tar -C root -c . | {DOCKER} import - localhost/restic
-         echo sesame | {DOCKER} secret create restic-password -
-         printf '[default]\\naws_access_key_id = operator\\naws_secret_access_key = bucket-secret\\n' |
-             {DOCKER} secret create restic-credentials -
-         echo rows | {DOCKER} run --rm -i -v data:/data localhost/restic busybox tee /data/table
-         export RESTIC_IMAGE=localhost/restic REPOSITORY=s3:http://{ADDRESS}:8333/backups/volumes
-         {DOCKER} stack deploy -d --resolve-image never -c stack.yml volumes"
-    ));
-    let task = "$(docker ps -qf name=volumes_restic)";
-    cloud.eventually(&format!("sleep 2; rmachine ssh a 'docker top {task}' | grep 'sleep 43200'"));
-    cloud.ok(&format!(
-        "rmachine ssh a 'docker volume rm data && docker volume create data &&
-         docker exec {task} sh /restic.sh restore latest --target / --include /volumes/data/_data'"
-    ));
-    assert_eq!(
-        cloud.ok(&format!("{DOCKER} run --rm -v data:/data localhost/restic busybox cat /data/table")),
-        "rows"
-    );
 }

@@ -15,6 +15,7 @@ mod owners;
 mod rig;
 mod rotation;
 mod routine;
+mod volumes;
 mod workstations;
 
 use rig::Cloud;

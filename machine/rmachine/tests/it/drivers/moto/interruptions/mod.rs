@@ -44,6 +44,10 @@ impl<'a> Cut<'a> {
     pub(super) fn kill_at(text: &'a str) -> Self {
         Self { after: text, steps: 0, signal: Signal::Kill }
     }
+
+    pub(super) fn interrupt_at(text: &'a str) -> Self {
+        Self { after: text, steps: 0, signal: Signal::Interrupt }
+    }
 }
 
 impl Cloud {

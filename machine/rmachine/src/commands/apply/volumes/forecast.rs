@@ -1,0 +1,302 @@
+//! Decides what the stack steps of a plan do to volumes: which start empty, which lose their last service, and which
+//! changes look like a mistake. It does no I/O.
+
+use std::collections::BTreeSet;
+
+use machine_control::failure::Failure;
+use serde_json::Value;
+
+use crate::commands::apply::stacks::NAMESPACE_LABEL;
+
+/// The values of the volume option `type` whose data is not on a machine's disk.
+const NOT_LOCAL: [&str; 9] = ["9p", "ceph", "cifs", "glusterfs", "nfs", "nfs4", "smb3", "tmpfs", "virtiofs"];
+
+/// One service's use of a named volume.
+#[derive(Clone, Debug)]
+pub(super) struct Use {
+    pub(super) service: String,
+    pub(super) stack: String,
+    /// The service's image, without a tag or digest.
+    image: String,
+    pub(super) volume: String,
+    target: String,
+    is_writable: bool,
+    /// Whether the stack expects the volume to exist.
+    is_external: bool,
+    /// Whether the data matters and is on a machine's disk, unlike that of a cache or a file server.
+    has_local_data: bool,
+}
+
+/// The uses of volumes before and after a plan.
+#[derive(Default)]
+pub(super) struct Change {
+    /// The uses by the services that exist.
+    pub(super) present: Vec<Use>,
+    /// The uses by the services that the plan deploys.
+    pub(super) deployed: Vec<Use>,
+    /// The names of all services that exist.
+    pub(super) services: BTreeSet<String>,
+    /// The services that the plan removes or deploys again.
+    pub(super) replaced: BTreeSet<String>,
+    /// The services that the file no longer lists, but that stay without `--prune`.
+    pub(super) surplus: BTreeSet<String>,
+}
+
+/// What a [`Change`] does to one volume.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Effect {
+    StartsEmpty {
+        volume: String,
+    },
+    /// The volume starts empty, and seems meant to be `former` under a new name.
+    Replaces {
+        volume: String,
+        former: String,
+    },
+    LosesUsers {
+        volume: String,
+    },
+    /// An external volume does not exist.
+    IsAbsent {
+        volume: String,
+    },
+    /// A renamed service would write to the volume while it still runs under its former name.
+    GetsTwoWriters {
+        volume: String,
+        new: String,
+        former: String,
+    },
+}
+
+/// Returns the uses in a service's spec.
+pub(super) fn uses(spec: &Value) -> Vec<Use> {
+    let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
+    let container = &spec["TaskTemplate"]["ContainerSpec"];
+    let mounts =
+        container["Mounts"].as_array().into_iter().flatten().filter(|mount| mount["Type"] == "volume");
+    let with_mount = |mount: &Value| {
+        let volume = text(&mount["Source"]);
+        let options = &mount["VolumeOptions"];
+        let driver = &options["DriverConfig"];
+        let is_local = matches!(driver["Name"].as_str(), None | Some("" | "local"))
+            && !NOT_LOCAL.contains(&driver["Options"]["type"].as_str().unwrap_or_default());
+        let is_per_task = volume.contains(".Task.ID") || volume.contains(".Task.Name");
+        Use {
+            service: text(&spec["Name"]),
+            stack: text(&spec["Labels"][NAMESPACE_LABEL]),
+            image: repository(&text(&container["Image"])).to_owned(),
+            target: text(&mount["Target"]),
+            is_writable: mount["ReadOnly"] != true,
+            // A stack labels every volume that it may create.
+            is_external: options["Labels"][NAMESPACE_LABEL].is_null(),
+            has_local_data: is_local && !is_per_task && spec["Labels"]["rmachine.volumes"] != "ignore",
+            volume,
+        }
+    };
+    mounts.map(with_mount).filter(|it| !it.volume.is_empty()).collect()
+}
+
+fn repository(image: &str) -> &str {
+    let name = image.split('@').next().unwrap_or(image);
+    name.rsplit_once(':').filter(|(_, tag)| !tag.contains('/')).map_or(name, |(repository, _)| repository)
+}
+
+impl Change {
+    /// Returns the deployed uses of volumes that no service mounts yet. Only the machines know whether these exist.
+    pub(super) fn new_uses(&self) -> impl Iterator<Item = &Use> {
+        self.deployed.iter().filter(|new| self.present.iter().all(|old| old.volume != new.volume))
+    }
+
+    /// Returns the effects. `existing` has the names of the volumes that the cluster and its machines have.
+    pub(super) fn effects(&self, existing: &BTreeSet<String>) -> BTreeSet<Effect> {
+        let mut effects = BTreeSet::new();
+        for old in self.present.iter().filter(|old| old.has_local_data && self.is_orphaned(&old.volume)) {
+            effects.insert(Effect::LosesUsers { volume: old.volume.clone() });
+        }
+        for new in self.new_uses().filter(|new| !exists(&new.volume, existing)) {
+            let volume = new.volume.clone();
+            if new.is_external {
+                effects.insert(Effect::IsAbsent { volume });
+            } else if new.has_local_data {
+                let mut same = self.deployed.iter().filter(|other| other.volume == volume);
+                let former = same.find_map(|new| self.present.iter().find(|old| self.is_successor(new, old)));
+                effects.insert(match former {
+                    Some(old) => Effect::Replaces { volume, former: old.volume.clone() },
+                    None => Effect::StartsEmpty { volume },
+                });
+            }
+        }
+        for new in self.deployed.iter().filter(|new| new.is_writable && !self.services.contains(&new.service))
+        {
+            let is_renamed = |old: &&Use| {
+                let is_alike = old.stack == new.stack || (old.image == new.image && old.target == new.target);
+                let is_same_data = old.volume == new.volume && old.has_local_data;
+                self.surplus.contains(&old.service) && old.is_writable && is_same_data && is_alike
+            };
+            effects.extend(self.present.iter().find(is_renamed).map(|old| Effect::GetsTwoWriters {
+                volume: new.volume.clone(),
+                new: new.service.clone(),
+                former: old.service.clone(),
+            }));
+        }
+        effects
+    }
+
+    fn is_orphaned(&self, volume: &str) -> bool {
+        let kept = self.present.iter().filter(|old| !self.replaced.contains(&old.service));
+        kept.chain(&self.deployed).all(|it| it.volume != volume)
+    }
+
+    /// Returns whether `new` seems to continue `old` under another name. Both must have the same mount point, and two
+    /// more things must speak for it, because unrelated services often share a mount point such as `/data`.
+    fn is_successor(&self, new: &Use, old: &Use) -> bool {
+        let is_ending = self.replaced.contains(&old.service) || self.surplus.contains(&old.service);
+        let continues = self.deployed.iter().any(|it| it.service == old.service && it.volume == old.volume);
+        let signs = [
+            new.service == old.service,
+            new.image == old.image,
+            new.name_in_stack() == old.name_in_stack(),
+            self.is_orphaned(&old.volume),
+        ];
+        let is_likely = signs.into_iter().filter(|sign| *sign).count() >= 2;
+        old.has_local_data && is_ending && !continues && new.target == old.target && is_likely
+    }
+}
+
+impl Use {
+    fn name_in_stack(&self) -> &str {
+        self.volume.strip_prefix(&format!("{}_", self.stack)).unwrap_or(&self.volume)
+    }
+}
+
+/// A name with a template exists if any volume fits the text around the template.
+fn exists(name: &str, existing: &BTreeSet<String>) -> bool {
+    match name.split_once("{{").zip(name.rsplit_once("}}")) {
+        Some(((start, _), (_, end))) => existing.iter().any(|it| it.starts_with(start) && it.ends_with(end)),
+        None => existing.contains(name),
+    }
+}
+
+impl Effect {
+    /// Returns the line of the plan.
+    pub(super) fn describe(&self) -> String {
+        match self {
+            Self::StartsEmpty { volume } => format!("{volume} starts empty"),
+            Self::Replaces { volume, former } => format!("{volume} starts empty, in the place of {former}"),
+            Self::LosesUsers { volume } => format!("{volume} loses its last service, and keeps its data"),
+            Self::IsAbsent { volume } => format!("{volume} is external, but does not exist"),
+            Self::GetsTwoWriters { volume, new, former } => {
+                format!("{volume} would be written by both {former} and {new}")
+            }
+        }
+    }
+
+    /// Returns why the plan must not be applied. `may_start_empty` has the values of `--start-empty`.
+    pub(super) fn refusal(&self, may_start_empty: &[String]) -> Option<Failure> {
+        match self {
+            Self::Replaces { volume, former } if !may_start_empty.contains(volume) => Some(
+                Failure::new(format!("volume {volume} would start empty, while the data stays in {former}")).hint(format!(
+                    "to keep using the data, give the volume `name: {former}` in its Compose file; otherwise add \
+                     `--start-empty {volume}`"
+                )),
+            ),
+            Self::IsAbsent { volume } => Some(
+                Failure::new(format!("the external volume {volume} is on no machine that answers")).hint(format!(
+                    "restore it, create it with `docker volume create {volume}`, or remove `external` from its Compose \
+                     file; `--machines-only` creates the machines first"
+                )),
+            ),
+            Self::GetsTwoWriters { volume, new, former } => Some(
+                Failure::new(format!("the new service `{new}` would write to volume {volume} while `{former}` still does"))
+                    .hint(format!("`--prune` removes `{former}` first, and keeps the volume")),
+            ),
+            _ => None,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    /// Returns the spec of a stack's service that mounts `volume` at `/data`.
+    fn spec(service: &str, image: &str, volume: &str) -> Value {
+        let labels = json!({ NAMESPACE_LABEL: service.split('_').next() });
+        let mount = json!({ "Type": "volume", "Source": volume, "Target": "/data", "VolumeOptions": { "Labels": labels } });
+        let container = json!({ "Image": image, "Mounts": [mount] });
+        json!({ "Name": service, "Labels": labels, "TaskTemplate": { "ContainerSpec": container } })
+    }
+
+    /// Returns the effects of deploying `new` in a cluster with the service `shop_db`, which the file no longer lists.
+    fn effects(new: &Value, prune: bool, existing: &[&str]) -> Vec<String> {
+        let old = BTreeSet::from(["shop_db".to_owned()]);
+        let mut change = Change {
+            present: uses(&spec("shop_db", "postgres:15@sha256:00", "shop_data")),
+            deployed: uses(new),
+            services: old.clone(),
+            ..Change::default()
+        };
+        if prune {
+            change.replaced = old;
+        } else {
+            change.surplus = old;
+        }
+        let existing = existing.iter().map(ToString::to_string).collect();
+        change.effects(&existing).iter().map(Effect::describe).collect()
+    }
+
+    #[test]
+    fn a_renamed_stack_or_volume_needs_consent() {
+        let store = spec("store_db", "postgres:16", "store_data");
+        let pair = "store_data starts empty, in the place of shop_data";
+        let orphan = "shop_data loses its last service, and keeps its data";
+        assert_eq!(effects(&store, true, &[]), [pair, orphan]);
+        assert_eq!(effects(&store, false, &[]), [pair]);
+        assert_eq!(effects(&store, true, &["store_data"]), [orphan]);
+        assert!(effects(&spec("shop_db", "other", "shop_rows"), true, &[])[0].contains("in the place of"));
+
+        let effect = Effect::Replaces { volume: "store_data".into(), former: "shop_data".into() };
+        assert!(effect.refusal(&["shop_data".into()]).unwrap().hint.contains("`name: shop_data`"));
+        assert!(effect.refusal(&["store_data".into()]).is_none());
+    }
+
+    #[test]
+    fn an_unrelated_stack_only_starts_empty() {
+        assert_eq!(effects(&spec("wiki_app", "wiki", "wiki_data"), false, &[]), ["wiki_data starts empty"]);
+        assert_eq!(effects(&spec("wiki_app", "wiki", "wiki_pages"), true, &[])[0], "wiki_pages starts empty");
+        assert_eq!(effects(&spec("wiki_app", "wiki", "wiki_{{.Task.Slot}}"), false, &["wiki_1"]), [""; 0]);
+    }
+
+    #[test]
+    fn a_renamed_service_keeps_its_volume_only_with_prune() {
+        for service in ["shop_pg", "store_db"] {
+            let renamed = spec(service, "postgres", "shop_data");
+            assert_eq!(effects(&renamed, true, &[]), [""; 0]);
+            let expected = format!("shop_data would be written by both shop_db and {service}");
+            assert_eq!(effects(&renamed, false, &[]), [expected]);
+        }
+    }
+
+    #[test]
+    fn caches_and_file_servers_are_not_named_but_an_external_volume_must_exist() {
+        let changed = |pointer: &str, value: Value| {
+            let mut spec = spec("wiki_app", "wiki", "photos");
+            *spec.pointer_mut(pointer).unwrap() = value;
+            spec
+        };
+        let options = "/TaskTemplate/ContainerSpec/Mounts/0/VolumeOptions";
+        let nfs = json!({ "Labels": { NAMESPACE_LABEL: "wiki" }, "DriverConfig": { "Options": { "type": "nfs" } } });
+        assert_eq!(effects(&changed(options, nfs), false, &[]), [""; 0]);
+        assert_eq!(
+            effects(&changed("/Labels", json!({ "rmachine.volumes": "ignore" })), false, &[]),
+            [""; 0]
+        );
+        assert_eq!(
+            effects(&changed(options, json!({})), false, &[]),
+            ["photos is external, but does not exist"]
+        );
+        assert_eq!(effects(&changed(options, json!({})), false, &["photos"]), [""; 0]);
+    }
+}

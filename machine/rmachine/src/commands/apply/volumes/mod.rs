@@ -1,0 +1,142 @@
+//! Finds out what a plan does to volumes, before the user confirms it.
+
+mod forecast;
+
+use std::collections::BTreeSet;
+use std::slice;
+
+use apply_core::{Kind, Note, Observed, Plan, State, Step};
+use forecast::{Change, Effect};
+use machine_control::failure::{self, Failure};
+use machine_control::machine::Machine;
+use machine_types::MachineName;
+use serde_json::Value;
+
+use super::{Run, stacks};
+use crate::manager::Manager;
+use crate::volumes::Volumes;
+use crate::volumes::departure::{self, Action, Request};
+
+/// What a plan does to volumes.
+#[derive(Default)]
+pub(super) struct Consequences {
+    /// The volumes of each machine that the plan removes or erases.
+    departures: Vec<departure::Plan>,
+    effects: BTreeSet<Effect>,
+}
+
+impl Consequences {
+    pub(super) fn of(run: &Run<'_>, plan: &Plan, observed: &Observed) -> Result<Self, Failure> {
+        let mut departures = Vec::new();
+        let mut gets_others = false;
+        for step in &plan.steps {
+            gets_others |= matches!(step, Step::Create { .. });
+            if let Some(request) = request(run, step) {
+                departures.push(Request { gets_others, ..request }.plan(run.context)?);
+            }
+        }
+        Ok(Self { departures, effects: effects(run, plan, observed)? })
+    }
+
+    pub(super) fn lines(&self) -> Vec<String> {
+        let effects = self.effects.iter().map(|effect| format!("volume: {}", effect.describe()));
+        self.departures.iter().flat_map(departure::Plan::lines).chain(effects).collect()
+    }
+
+    /// Fails if the plan needs a consent that the flags do not give.
+    pub(super) fn check(&self, run: &Run<'_>) -> Result<(), Failure> {
+        let unnamed = self.departures.iter().filter_map(|plan| plan.require_names().err());
+        let refused = self.effects.iter().filter_map(|effect| effect.refusal(&run.args.start_empty));
+        Failure::join(unnamed.chain(refused).collect()).map_or(Ok(()), Err)
+    }
+
+    /// Returns whether a value of `--destroy-volume` or `--start-empty` applies to this plan.
+    pub(super) fn concerns(&self, word: &str) -> bool {
+        let starts_empty = |effect: &Effect| matches!(effect, Effect::Replaces { volume, .. } | Effect::StartsEmpty { volume } if volume == word);
+        self.departures.iter().any(|plan| plan.gives_up(word)) || self.effects.iter().any(starts_empty)
+    }
+
+    /// Moves the volumes off the machine that `step` removes or erases, and returns what is left to do afterwards.
+    /// Earlier steps may have moved volumes onto that machine, so its volumes are planned again.
+    pub(super) fn evacuate(&self, run: &Run<'_>, step: &Step) -> Result<departure::Plan, Failure> {
+        let Some(request) = request(run, step) else { return Ok(departure::Plan::default()) };
+        let plan = request.plan(run.context)?;
+        plan.require_names()?;
+        let confirmed = BTreeSet::from_iter(self.departures.iter().flat_map(departure::Plan::restored));
+        if !plan.restored().all(|id| confirmed.contains(id)) {
+            return Err(Failure::new("a volume that the plan would move can no longer be read"));
+        }
+        plan.evacuate(run.context)?;
+        Ok(plan)
+    }
+}
+
+fn request<'a>(run: &Run<'a>, step: &'a Step) -> Option<Request<'a>> {
+    let (name, action) = match step {
+        Step::Remove { name, keys } if keys.is_empty() => (name, Action::Remove),
+        Step::Remove { name, .. } | Step::Reinstall { name, .. } => (name, Action::Erase),
+        _ => return None,
+    };
+    Some(Request::new(slice::from_ref(name), action, &run.args.destroy.words))
+}
+
+fn effects(run: &Run<'_>, plan: &Plan, observed: &Observed) -> Result<BTreeSet<Effect>, Failure> {
+    let is_about_stacks = |step: &Step| {
+        matches!(step, Step::Add(kind, _) | Step::Update(kind, _) | Step::Delete(kind, _)
+            if matches!(kind, Kind::Stack | Kind::Service))
+    };
+    if !plan.steps.iter().any(is_about_stacks) {
+        return Ok(BTreeSet::new());
+    }
+    let has_swarm = observed.serving > 0;
+    let services = if has_swarm { stacks::manager(run)?.list("/services")? } else { Vec::new() };
+    let change = change(run, plan, &services);
+    let mut existing = BTreeSet::new();
+    if has_swarm && change.new_uses().next().is_some() {
+        let listing = Volumes::of(run.context, run.cluster)?.list_if_supported()?.unwrap_or_default();
+        existing.extend(listing.volumes.into_iter().map(|status| status.volume.name));
+        for found in observed.machines.iter().filter(|found| found.state == State::Running) {
+            failure::warn(engine_volumes(run, &found.name).map(|names| existing.extend(names)));
+        }
+    }
+    Ok(change.effects(&existing))
+}
+
+fn engine_volumes(run: &Run<'_>, name: &MachineName) -> Result<Vec<String>, Failure> {
+    Machine::load(run.context, name)
+        .and_then(Manager::at)
+        .and_then(|engine| engine.volume_names())
+        .map_err(|failure| failure.within(&format!("the volumes of `{name}` are unknown")))
+}
+
+fn change(run: &Run<'_>, plan: &Plan, services: &[Value]) -> Change {
+    let mut change = Change::default();
+    for step in &plan.steps {
+        if let Step::Add(Kind::Stack, name) | Step::Update(Kind::Stack, name) = step {
+            for spec in stacks::service_specs(run, name) {
+                change.replaced.extend(spec["Name"].as_str().map(str::to_owned));
+                change.deployed.extend(forecast::uses(spec));
+            }
+        }
+    }
+    for service in services {
+        let name = service["Spec"]["Name"].as_str().unwrap_or_default().to_owned();
+        let stack = stacks::stack_of(service).unwrap_or_default().to_owned();
+        let removals = [Step::Delete(Kind::Service, name.clone()), Step::Delete(Kind::Stack, stack)];
+        if removals.iter().any(|step| plan.steps.contains(step)) {
+            change.replaced.insert(name.clone());
+        } else if removals.into_iter().any(|step| plan.notes.contains(&Note::NeedsPrune(step))) {
+            change.surplus.insert(name.clone());
+        }
+        change.present.extend(forecast::uses(&service["Spec"]));
+        change.services.insert(name);
+    }
+    change
+}
+
+/// Returns the names of the volumes that the file's stacks mount.
+pub(super) fn mounted_names(run: &Run<'_>) -> BTreeSet<String> {
+    let stacks = run.input.file.stacks.iter().flatten();
+    let specs = stacks.flat_map(|stack| stacks::service_specs(run, &stack.name));
+    specs.flat_map(forecast::uses).map(|it| it.volume).collect()
+}

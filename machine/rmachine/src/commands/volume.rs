@@ -1,0 +1,207 @@
+//! `rmachine volume`: lists, moves, backs up and restores the volumes of a cluster's services.
+
+mod ls;
+mod restore;
+
+use std::process::ExitCode;
+use std::time::{Duration, Instant};
+
+use clap::{Args, Subcommand};
+use machine_cluster::kv::eventually;
+use machine_cluster::moved;
+use machine_control::context::Context;
+use machine_control::failure::Failure;
+use machine_types::MachineName;
+use swarm_api::volumes::{Condition, VolumeStatus};
+use volume_health::Listing;
+
+use super::tools::only_cluster;
+use crate::volumes::{self, Volumes, is_same_machine, select, watch};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(400);
+/// How long the managers may fail to answer while a backup runs.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(120);
+
+/// Arguments of `volume`.
+#[derive(Debug, Args)]
+pub(crate) struct VolumeArgs {
+    /// Name of the cluster [default: the only cluster]
+    #[arg(long, global = true, value_name = "NAME")]
+    cluster: Option<MachineName>,
+    #[command(subcommand)]
+    action: Action,
+}
+
+#[derive(Debug, Subcommand)]
+enum Action {
+    /// List volumes with their machines, sizes, services and last backups
+    Ls(ls::List),
+    /// Move a volume, with its data and its services, to another machine
+    Move(Move),
+    /// Back up a volume now
+    Backup(Backup),
+    /// List the backups of a volume, or all volumes that the bucket has
+    Backups(restore::Backups),
+    /// Restore a volume from a backup
+    Restore(restore::Restore),
+    /// Forget a volume whose data is lost, so that its services start empty
+    Rm(Remove),
+}
+
+#[derive(Debug, Args)]
+struct Move {
+    /// Volume to move: NAME, NAME@MACHINE or its id
+    volume: String,
+    /// Machine to move it to
+    #[arg(required_unless_present = "cancel")]
+    machine: Option<String>,
+    /// Cancel the move that is under way
+    #[arg(long)]
+    cancel: bool,
+}
+
+#[derive(Debug, Args)]
+struct Backup {
+    /// Volume to back up: NAME, NAME@MACHINE or its id
+    volume: String,
+    /// Seconds to wait for the backup
+    #[arg(long, default_value_t = 3600, value_name = "SECONDS")]
+    timeout: u64,
+}
+
+#[derive(Debug, Args)]
+struct Remove {
+    /// Volume to forget: NAME, NAME@MACHINE or its id
+    volume: String,
+    /// The volume's name again, instead of typing it at the prompt
+    #[arg(long, value_name = "VOLUME")]
+    destroy_volume: Option<String>,
+}
+
+pub(crate) fn run(context: &Context, args: &VolumeArgs) -> Result<ExitCode, Failure> {
+    let cluster = only_cluster(context, args.cluster.as_ref())?;
+    moved::follow_cluster(context, &cluster);
+    let volumes = &Volumes::of(context, &cluster)?;
+    let listing = &volumes.list()?;
+    match &args.action {
+        Action::Ls(args) => ls::run(volumes, listing, args),
+        Action::Move(args) => start_move(volumes, named(volumes, listing, &args.volume)?, args),
+        Action::Backup(args) => back_up(volumes, named(volumes, listing, &args.volume)?, args),
+        Action::Backups(args) => restore::list(volumes, listing, args),
+        Action::Restore(args) => restore::run(volumes, listing, args),
+        Action::Rm(args) => remove(volumes, named(volumes, listing, &args.volume)?, args),
+    }?;
+    Ok(ExitCode::SUCCESS)
+}
+
+/// Returns the volume that `word` names, if it has a record.
+fn find<'a>(listing: &'a Listing, word: &str) -> Result<Option<&'a VolumeStatus>, Failure> {
+    let found = select::find(listing.volumes.iter().map(|status| &status.volume), word)?;
+    Ok(found.and_then(|volume| listing.volumes.iter().find(|status| status.volume.id == volume.id)))
+}
+
+fn named<'a>(volumes: &Volumes<'_>, listing: &'a Listing, word: &str) -> Result<&'a VolumeStatus, Failure> {
+    find(listing, word)?.ok_or_else(|| {
+        Failure::new(format!("cluster `{}` has no volume `{word}`", volumes.cluster))
+            .hint(format!("{} lists the volumes of its services", volumes.command("ls")))
+    })
+}
+
+/// Returns the fleet id of a machine. A name that this workstation does not know is passed on as a host name.
+fn machine_id(volumes: &Volumes<'_>, word: &str) -> Result<String, Failure> {
+    if word.is_empty() {
+        return Err(Failure::new("the machine's name is empty").code(Failure::MISUSED));
+    }
+    let known = volumes.machines()?.into_iter().find(|(name, _)| name.as_str() == word);
+    Ok(known.map_or_else(|| word.to_owned(), |(_, id)| id))
+}
+
+fn start_move(volumes: &Volumes<'_>, status: &VolumeStatus, args: &Move) -> Result<(), Failure> {
+    let volume = &status.volume;
+    let (Some(machine), false) = (&args.machine, args.cancel) else { return cancel(volumes, status) };
+    let to = machine_id(volumes, machine)?;
+    if is_same_machine(&volume.machine, &to) && volume.transfer.is_none() {
+        eprintln!("{} is on {machine} already", volume.name);
+        return Ok(());
+    }
+    watch::transfer(volumes, &volumes.start_move(&volume.id, &to)?)
+}
+
+fn cancel(volumes: &Volumes<'_>, status: &VolumeStatus) -> Result<(), Failure> {
+    let volume = &status.volume;
+    let Some(transfer) = &volume.transfer else {
+        return Err(Failure::new(format!("{} is neither being moved nor restored", volume.name))
+            .hint(format!("it is on {}", volume.hostname)));
+    };
+    volumes.cancel_transfer(&volume.id)?;
+    eprintln!(
+        "Cancelled the {} of {}",
+        if transfer.backup.is_some() { "restore" } else { "move" },
+        volume.name
+    );
+    Ok(())
+}
+
+fn back_up(volumes: &Volumes<'_>, status: &VolumeStatus, args: &Backup) -> Result<(), Failure> {
+    let name = &status.volume.name;
+    let id = &status.volume.id;
+    let failed = |failure: Failure| failure.within(&format!("could not back up {name}"));
+    let unwatched = |failure: Failure| {
+        failure
+            .within(&format!("stopped waiting for the backup of {name}, which the cluster continues"))
+            .hint(format!("{} shows when it has finished", volumes.command("ls")))
+    };
+    let requested = volumes.start_backup(id).map_err(failed)?;
+    let start = Instant::now();
+    while start.elapsed() < Duration::from_secs(args.timeout) {
+        std::thread::sleep(POLL_INTERVAL);
+        let status = eventually(volumes.context, ANSWER_TIMEOUT, || volumes.find(id)).map_err(unwatched)?;
+        let status = status.ok_or_else(|| failed(Failure::new("it was removed meanwhile")))?;
+        if let Some(backup) = status.volume.last_backup.filter(|backup| backup.time >= requested) {
+            eprintln!(
+                "Backed up {name} as of {}: {}",
+                select::format_time(backup.time),
+                volumes::size(backup.bytes)
+            );
+            return Ok(());
+        }
+        if !status.backup_error.is_empty() {
+            return Err(failed(Failure::new(status.backup_error)).hint("its earlier backups are unchanged"));
+        }
+    }
+    Err(unwatched(Failure::new(format!("it has not ended after {} s", args.timeout))))
+}
+
+fn remove(volumes: &Volumes<'_>, status: &VolumeStatus, args: &Remove) -> Result<(), Failure> {
+    let volume = &status.volume;
+    let name = &volume.name;
+    let machine = &volume.hostname;
+    eprintln!(
+        "About to forget volume {name} of {machine} (last backup: {})",
+        volumes::last_backup(volume, volumes::now())
+    );
+    if !volume.users.is_empty() {
+        eprintln!("WARNING: These services start with an empty volume: {}", volumes::users(volume));
+    }
+    let typed = match &args.destroy_volume {
+        Some(word) => word.clone(),
+        None => {
+            eprint!("Type the volume's name to go ahead: ");
+            let mut line = String::new();
+            std::io::stdin()
+                .read_line(&mut line)
+                .map_err(|error| Failure::because("could not ask", &error))?;
+            line.trim().to_owned()
+        }
+    };
+    if !select::is_named(volume, &typed) {
+        return Err(Failure::new(format!("volume {name} is unchanged, because its name was not confirmed"))
+            .hint(format!("in a script, add `--destroy-volume {name}`")));
+    }
+    volumes.forget(&volume.id)?;
+    eprintln!("Forgot {name}; its backups stay in the bucket");
+    if status.condition == Condition::Available && volume.users.is_empty() {
+        eprintln!("hint: `rmachine ssh {machine} docker volume rm {name}` deletes its files");
+    }
+    Ok(())
+}

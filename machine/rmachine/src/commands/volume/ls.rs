@@ -1,0 +1,113 @@
+//! `rmachine volume ls`: prints the managers' records, with the sizes that the machines' engines measure.
+
+use std::collections::BTreeMap;
+use std::sync::{Mutex, PoisonError};
+
+use clap::Args;
+use machine_control::failure::Failure;
+use machine_control::machine::Machine;
+use machine_control::tasks::each;
+use serde_json::{Value, json};
+use swarm_api::Timestamp;
+use swarm_api::volumes::{Condition, Phase, VolumeStatus};
+use volume_health::Listing;
+
+use crate::manager::Manager;
+use crate::table::align;
+use crate::volumes::{self, Volumes, is_same_machine};
+
+/// Flags of `volume ls`.
+#[derive(Debug, Args)]
+pub(super) struct List {
+    /// Print as json
+    #[arg(long)]
+    json: bool,
+    /// Same as --json
+    #[arg(long, value_parser = ["json"])]
+    format: Option<String>,
+}
+
+pub(super) fn run(volumes: &Volumes<'_>, listing: &Listing, args: &List) -> Result<(), Failure> {
+    let sizes = sizes(volumes, listing)?;
+    let size = |status: &VolumeStatus| sizes.get(&status.volume.id).copied();
+    let cluster = volumes.cluster.as_str();
+    let now = volumes::now();
+    if args.json || args.format.is_some() {
+        say!("{:#}", Value::from_iter(listing.volumes.iter().map(|status| to_json(status, size(status)))));
+    } else {
+        let mut lines =
+            vec![["NAME", "MACHINE", "STATE", "SIZE", "USERS", "LAST BACKUP"].map(str::to_owned).to_vec()];
+        lines.extend(listing.volumes.iter().map(|status| row(status, size(status), now)));
+        put!("{}", align(&lines));
+    }
+    for status in &listing.volumes {
+        for problem in listing.problems(status, cluster, now) {
+            eprintln!("warning: volume {}: {}: {}", status.volume.name, problem.reason, problem.remedy);
+        }
+    }
+    listing.advice(cluster).iter().for_each(|advice| eprintln!("note: {advice}"));
+    Ok(())
+}
+
+fn row(status: &VolumeStatus, size: Option<u64>, now: Timestamp) -> Vec<String> {
+    let volume = &status.volume;
+    vec![
+        volume.name.clone(),
+        volume.hostname.clone(),
+        state(status).to_owned(),
+        size.map_or_else(|| "-".to_owned(), volumes::size),
+        if volume.users.is_empty() { "-".to_owned() } else { volumes::users(volume).replace(", ", ",") },
+        volumes::last_backup(volume, now),
+    ]
+}
+
+fn to_json(status: &VolumeStatus, size: Option<u64>) -> Value {
+    let volume = &status.volume;
+    json!({
+        "Id": volume.id,
+        "Name": volume.name,
+        "Machine": volume.hostname,
+        "State": state(status),
+        "Size": size,
+        "Users": volume.users,
+        "LastBackup": volume.last_backup.as_ref().map(|backup| backup.time),
+        "Duplicates": status.duplicates,
+    })
+}
+
+fn state(status: &VolumeStatus) -> &'static str {
+    let transfer = status.volume.transfer.as_ref().filter(|transfer| transfer.phase != Phase::Failed);
+    match (transfer, status.condition) {
+        (Some(transfer), _) if transfer.backup.is_some() => "restoring",
+        (Some(_), _) => "moving",
+        (None, Condition::Available) => "available",
+        (None, Condition::Missing) => "missing",
+        (None, Condition::MachineRemoved) => "lost",
+        (None, _) => "unreachable",
+    }
+}
+
+/// Returns the volumes' sizes by id. A machine that does not answer only causes a warning.
+fn sizes(volumes: &Volumes<'_>, listing: &Listing) -> Result<BTreeMap<String, u64>, Failure> {
+    let context = volumes.context;
+    let sizes = Mutex::new(BTreeMap::new());
+    each(&volumes.machines()?, |(name, id)| {
+        let is_here = |status: &&VolumeStatus| {
+            status.condition == Condition::Available && is_same_machine(&status.volume.machine, id)
+        };
+        let here = Vec::from_iter(listing.volumes.iter().filter(is_here).map(|status| &status.volume));
+        if here.is_empty() {
+            return Ok(());
+        }
+        match Machine::load(context, name).and_then(Manager::at).and_then(|engine| engine.volume_sizes()) {
+            Ok(by_name) => {
+                let known =
+                    here.iter().filter_map(|volume| Some((volume.id.clone(), *by_name.get(&volume.name)?)));
+                sizes.lock().unwrap_or_else(PoisonError::into_inner).extend(known);
+            }
+            Err(failure) => eprintln!("warning: the sizes on `{name}` are not shown: {}", failure.message),
+        }
+        Ok(())
+    })?;
+    Ok(sizes.into_inner().unwrap_or_else(PoisonError::into_inner))
+}

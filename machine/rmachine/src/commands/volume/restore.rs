@@ -1,0 +1,189 @@
+//! `rmachine volume restore` and `volume backups`. Both also find a volume that only the bucket still knows.
+
+use std::path::{Path, PathBuf};
+
+use clap::Args;
+use machine_cluster::backups::source::read_key;
+use machine_control::confirm::ask;
+use machine_control::failure::Failure;
+use swarm_api::Timestamp;
+use swarm_api::volumes::{Condition, Phase, RestoreRequest, Volume, VolumeStatus};
+use volume_health::{Listing, age};
+
+use crate::table::align;
+use crate::volumes::{self, Volumes, now, select, watch};
+
+/// Flags of `volume restore`.
+#[derive(Debug, Args)]
+pub(super) struct Restore {
+    /// Volume to restore: NAME, NAME@MACHINE or its id
+    volume: String,
+    /// Use the newest backup up to this time, such as 2027-01-04T09:30:00Z, or
+    /// up to this age, such as 36h [default: now]
+    #[arg(long, value_name = "TIME", value_parser = |text: &str| select::parse_time(text, now()))]
+    at: Option<Timestamp>,
+    /// Restore into a new volume of this name, and leave the original alone
+    #[arg(long = "as", value_name = "NAME", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    new_name: Option<String>,
+    /// Machine to restore on [default: the volume's own, if it still exists]
+    #[arg(long, value_name = "MACHINE")]
+    to: Option<String>,
+    /// File with the private key, for a backup that another cluster took
+    #[arg(long, value_name = "FILE")]
+    key: Option<PathBuf>,
+    /// Do not prompt for confirmation
+    #[arg(long, short)]
+    yes: bool,
+    /// Cancel the restore that is under way
+    #[arg(long, conflicts_with_all = ["at", "new_name", "to", "key"])]
+    cancel: bool,
+}
+
+/// Flags of `volume backups`.
+#[derive(Debug, Args)]
+pub(super) struct Backups {
+    /// Volume whose backups to list: NAME, NAME@MACHINE or its id
+    volume: Option<String>,
+}
+
+pub(super) fn run(volumes: &Volumes<'_>, listing: &Listing, args: &Restore) -> Result<(), Failure> {
+    if args.cancel {
+        return super::cancel(volumes, super::named(volumes, listing, &args.volume)?);
+    }
+    let present = super::find(listing, &args.volume)?;
+    let mut request = RestoreRequest::default();
+    let volume = match present {
+        Some(status) => status.volume.clone(),
+        None => request.saved.insert(in_bucket(volumes, &args.volume, args.key.is_some())?).clone(),
+    };
+    if let Some(key) = &args.key {
+        unlock(volumes, &volume, key)?;
+    }
+    let backups = volumes.backups(&volume.id)?;
+    request.backup = select::backup(&backups, args.at).cloned().ok_or_else(|| match backups.first() {
+        Some(oldest) => Failure::new(format!("{} has no backup that is so old", volume.name))
+            .hint(format!("its oldest backup is from {}", select::format_time(oldest.time))),
+        None => Failure::new(format!("{} has no backup", volume.name)).hint(format!(
+            "{} lists all volumes in the bucket, including earlier ones of the same name",
+            volumes.command("backups")
+        )),
+    })?;
+    request.new_name = args.new_name.clone().unwrap_or_default();
+    request.to = args.to.as_ref().map(|to| super::machine_id(volumes, to)).transpose()?.unwrap_or_default();
+    if let Some(running) = under_way(listing, &volume, &request) {
+        return watch::transfer(volumes, std::slice::from_ref(running));
+    }
+    let time = request.backup.time;
+    eprintln!(
+        "About to restore {} from its backup of {} ({} ago, {})",
+        volume.name,
+        select::format_time(time),
+        age(time, now()),
+        volumes::size(request.backup.bytes)
+    );
+    eprintln!("{}", consequence(&volume, present, &request.new_name));
+    if !args.yes && !ask("Are you sure?")? {
+        return Err(Failure::new("nothing was restored").hint("`--yes` skips the question"));
+    }
+    watch::transfer(volumes, &volumes.start_restore(&volume.id, &request)?)
+}
+
+/// Returns the volume that an earlier run of the same command is still filling.
+fn under_way<'a>(listing: &'a Listing, source: &Volume, request: &RestoreRequest) -> Option<&'a Volume> {
+    let name = if request.new_name.is_empty() { &source.name } else { &request.new_name };
+    listing.volumes.iter().map(|status| &status.volume).find(|volume| {
+        let Some(transfer) = volume.transfer.as_ref().filter(|it| it.phase != Phase::Failed) else {
+            return false;
+        };
+        let has_backup =
+            transfer.backup.as_ref().is_some_and(|it| it.backup.snapshot == request.backup.snapshot);
+        let has_target = request.to.is_empty() || volumes::is_same_machine(&request.to, &transfer.to);
+        volume.name == *name && has_backup && has_target
+    })
+}
+
+/// Says what a restore replaces.
+fn consequence(volume: &Volume, present: Option<&VolumeStatus>, new_name: &str) -> String {
+    if !new_name.is_empty() {
+        return format!("It becomes the new volume {new_name}, and nothing is replaced.");
+    }
+    let has_data =
+        |status: &VolumeStatus| matches!(status.condition, Condition::Available | Condition::Unreachable);
+    if !present.is_some_and(has_data) {
+        return "The cluster no longer has its data, so all changes since that backup stay lost.".to_owned();
+    }
+    let replaced = format!("WARNING: This replaces its present data on {}", volume.hostname);
+    if volume.users.is_empty() {
+        format!("{replaced}.")
+    } else {
+        format!("{replaced}, and restarts {}.", volumes::users(volume))
+    }
+}
+
+pub(super) fn list(volumes: &Volumes<'_>, listing: &Listing, args: &Backups) -> Result<(), Failure> {
+    let mut lines = Vec::new();
+    if let Some(word) = &args.volume {
+        let id = match super::find(listing, word)? {
+            Some(status) => status.volume.id.clone(),
+            None => in_bucket(volumes, word, false)?.id,
+        };
+        lines.push(["TIME", "AGE", "SIZE", "SNAPSHOT"].map(str::to_owned).to_vec());
+        lines.extend(volumes.backups(&id)?.iter().map(|backup| {
+            let snapshot = format!("{:.8}", backup.snapshot);
+            vec![
+                select::format_time(backup.time),
+                age(backup.time, now()),
+                volumes::size(backup.bytes),
+                snapshot,
+            ]
+        }));
+    } else {
+        let mut saved = Vec::from_iter(volumes.saved()?.into_iter().map(|saved| saved.volume));
+        saved.sort_by(|one, other| one.name.cmp(&other.name));
+        lines.push(["NAME", "MACHINE", "ID", "LAST BACKUP"].map(str::to_owned).to_vec());
+        lines.extend(saved.iter().map(|volume| {
+            vec![
+                volume.name.clone(),
+                volume.hostname.clone(),
+                volume.id.clone(),
+                volumes::last_backup(volume, now()),
+            ]
+        }));
+    }
+    put!("{}", align(&lines));
+    Ok(())
+}
+
+/// Returns the bucket's record of the volume that `word` names.
+fn in_bucket(volumes: &Volumes<'_>, word: &str, has_key: bool) -> Result<Volume, Failure> {
+    let missing = format!("cluster `{}` has no volume `{word}`", volumes.cluster);
+    let saved = volumes
+        .saved()
+        .map_err(|failure| failure.within(&format!("{missing}, and no bucket could be read")))?;
+    let found = select::find(saved.iter().map(|saved| &saved.volume), word)?.ok_or_else(|| {
+        Failure::new(format!("{missing}, and neither has its bucket")).hint(format!(
+            "see {} and {}",
+            volumes.command("ls"),
+            volumes.command("backups")
+        ))
+    })?;
+    if !has_key && saved.iter().any(|saved| saved.volume.id == found.id && saved.is_locked) {
+        return Err(Failure::new(format!("another cluster took the backups of {}", found.name))
+            .hint(format!("{} opens them", volumes.command(&format!("restore {word} --key FILE")))));
+    }
+    Ok(found.clone())
+}
+
+/// Decrypts the password of a volume's backups on this workstation, which the private key never leaves.
+fn unlock(volumes: &Volumes<'_>, volume: &Volume, file: &Path) -> Result<(), Failure> {
+    let keys = read_key(file)?;
+    volumes.unlock(&volume.id, |encrypted| {
+        backup_store::volumes::decrypt_password(encrypted, &keys).map_err(|error| {
+            Failure::new(format!(
+                "could not open the backups of {} with {}: {error:#}",
+                volume.name,
+                file.display()
+            ))
+        })
+    })
+}

@@ -1,0 +1,334 @@
+//! Takes care of the volumes of machines that leave their cluster. `rm`, `cluster leave`, `reinstall`, `cluster rm` and
+//! `apply` all show a [`Plan`], call [`Plan::evacuate`] before the machines leave, and [`Plan::settle`] afterwards.
+
+mod fates;
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use fates::{Fate, Terms};
+use machine_cluster::kv::eventually;
+use machine_cluster::{cluster, kubernetes, quorum};
+use machine_control::context::Context;
+use machine_control::failure::{self, Failure};
+use machine_control::joined::provider;
+use machine_control::machine::Machine;
+use machine_core::cluster::Cluster;
+use machine_driver::Scope;
+use machine_types::{MachineName, State};
+use swarm_api::volumes::{Condition, Phase, Volume, VolumeStatus};
+
+use super::select::is_named;
+use super::{Volumes, is_same_machine, lost, now, watch};
+use crate::manager::Manager;
+
+/// How long the managers may fail to answer, or take to notice that a machine has left.
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(60);
+const LIST_TIMEOUT: Duration = Duration::from_secs(20);
+const STATE_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long the managers may refuse a restore after the removal of the volume's machine.
+const RESTORE_DELAY: Duration = Duration::from_secs(5);
+
+/// The flag that gives up volumes by name.
+#[derive(Clone, Debug, Default, clap::Args)]
+pub(crate) struct DestroyVolumes {
+    /// Give up the data of this volume, although a service uses it; may be repeated
+    #[arg(long = "destroy-volume", value_name = "VOLUME")]
+    pub(crate) words: Vec<String>,
+}
+
+/// What a command does to the machines that leave.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Action {
+    /// They keep running.
+    Leave,
+    /// Their drivers remove them, which deletes only the servers that a driver has created.
+    Remove,
+    /// Their disks are erased.
+    Erase,
+}
+
+/// The machines that leave, and how.
+pub(crate) struct Request<'a> {
+    pub(crate) machines: &'a [MachineName],
+    pub(crate) action: Action,
+    /// Whether the volumes are only named, and nothing is waited for.
+    pub(crate) is_forced: bool,
+    /// Whether the command adds a machine before these leave.
+    pub(crate) gets_others: bool,
+    /// The values of `--destroy-volume`.
+    pub(crate) given_up: &'a [String],
+}
+
+/// The fate of every volume on the machines that leave.
+#[derive(Default)]
+pub(crate) struct Plan {
+    entries: Vec<Entry>,
+    /// The lines about data that has no record.
+    warnings: Vec<String>,
+    /// The fleet ids of the machines that leave.
+    leaving: Vec<String>,
+}
+
+struct Entry {
+    cluster: MachineName,
+    status: VolumeStatus,
+    /// The word that identifies the volume in a command.
+    reference: String,
+    terms: Terms,
+    fate: Fate,
+}
+
+impl<'a> Request<'a> {
+    pub(crate) fn new(machines: &'a [MachineName], action: Action, given_up: &'a [String]) -> Self {
+        Self { machines, action, is_forced: false, gets_others: false, given_up }
+    }
+
+    /// Asks the machines' clusters for their volumes. Changes nothing.
+    pub(crate) fn plan(&self, context: &Context) -> Result<Plan, Failure> {
+        let mut plan = Plan::default();
+        for name in cluster::names_around(context, self.machines) {
+            match self.plan_in(context, &name, &mut plan) {
+                Err(failure) if self.is_forced => {
+                    tracing::debug!(why = failure.message, "volumes not listed before a forced removal");
+                }
+                result => result.map_err(|failure| {
+                    failure
+                        .within(&format!("could not find out which volumes of cluster `{name}` are affected"))
+                })?,
+            }
+        }
+        Ok(plan)
+    }
+
+    fn plan_in(&self, context: &Context, name: &MachineName, plan: &mut Plan) -> Result<(), Failure> {
+        let Some(record) = cluster::find(context, name)?.filter(|record| record.is_bootstrapped()) else {
+            return Ok(());
+        };
+        let limit = if self.is_forced { Duration::ZERO } else { LIST_TIMEOUT };
+        let listed = eventually(context, limit, || match Volumes::of(context, name) {
+            Ok(volumes) => Ok(Some((volumes.list_if_supported()?.unwrap_or_default(), volumes))),
+            // Managers that have a majority are only electing a leader.
+            Err(failure) if !self.is_forced && has_majority(context, &record) => Err(failure),
+            Err(_) => Ok(None),
+        });
+        let hint = "`rmachine rm -f` removes machines without regard to their volumes";
+        let Some((listing, volumes)) = listed.map_err(|failure| failure.hint(hint))? else {
+            // Nothing can be moved, and the removal itself asks for confirmation.
+            if !self.is_forced {
+                plan.warnings.push(format!(
+                    "cluster `{name}` has no quorum, so its volumes cannot be listed or moved"
+                ));
+            }
+            return Ok(());
+        };
+        let has_others = self.gets_others || record.members.keys().any(|it| !self.machines.contains(it));
+        for (machine, id) in volumes.machines()?.into_iter().filter(|(it, _)| self.machines.contains(it)) {
+            let destroys_disk = self.destroys_disk(context, &machine);
+            let may_restore = self.action != Action::Leave;
+            let terms = Terms { destroys_disk, has_others, is_forced: self.is_forced, may_restore };
+            let mut recorded = BTreeSet::new();
+            for status in listing.volumes.iter().filter(|it| is_same_machine(&it.volume.machine, &id)) {
+                recorded.insert(status.volume.name.as_str());
+                plan.entries.push(Entry {
+                    cluster: name.clone(),
+                    status: status.clone(),
+                    reference: listing.reference(&status.volume),
+                    terms,
+                    fate: fates::decide(status, terms, self.given_up),
+                });
+            }
+            if !self.is_forced {
+                plan.warnings.extend(unrecorded_data(context, &machine, &recorded, destroys_disk));
+            }
+            plan.leaving.push(id);
+        }
+        Ok(())
+    }
+
+    fn destroys_disk(&self, context: &Context, name: &MachineName) -> bool {
+        let host_stays = || {
+            let machine = Machine::load(context, name).and_then(provider::view);
+            machine.is_ok_and(|it| it.kind.info().scope == Scope::Daemons || it.kind.bare_metal().is_some())
+        };
+        match self.action {
+            Action::Leave => false,
+            Action::Remove => !host_stays(),
+            Action::Erase => true,
+        }
+    }
+}
+
+fn has_majority(context: &Context, record: &Cluster) -> bool {
+    quorum::observe(context, record).is_ok_and(|seen| seen.quorum.has_majority())
+}
+
+/// Describes the volumes in a machine's engine that are not among the `recorded` ones.
+fn unrecorded_data(
+    context: &Context,
+    name: &MachineName,
+    recorded: &BTreeSet<&str>,
+    destroys_disk: bool,
+) -> Option<String> {
+    let machine = Machine::load(context, name).ok()?;
+    let is_node = kubernetes::cluster_of(&machine).is_some();
+    let mut names = Vec::new();
+    if matches!(machine.state(STATE_TIMEOUT), Ok(State::Running)) {
+        names = Manager::at(machine)
+            .and_then(|engine| engine.local_volumes())
+            .unwrap_or_else(|_| vec!["unknown, since its engine does not answer".to_owned()]);
+    }
+    names.retain(|name| !recorded.contains(name.as_str()));
+    if is_node {
+        names.push("any local volumes of Kubernetes".to_owned());
+    }
+    fates::describe_others(name.as_str(), names, destroys_disk)
+}
+
+impl Plan {
+    /// Returns a line for each volume.
+    pub(crate) fn lines(&self) -> Vec<String> {
+        let describe =
+            |it: &Entry| format!("volume: {}", fates::describe(&it.status, it.terms, it.fate, now()));
+        let warnings = self.warnings.iter().map(|warning| format!("warning: {warning}"));
+        self.entries.iter().map(describe).chain(warnings).collect()
+    }
+
+    /// Prints the plan on stderr. Fails if a volume needs its name, or if a word of `given_up` names no volume.
+    pub(crate) fn present(&self, given_up: &[String]) -> Result<(), Failure> {
+        self.lines().iter().for_each(|line| eprintln!("{line}"));
+        if let Some(word) = given_up.iter().find(|word| !self.gives_up(word)) {
+            return Err(Failure::new(format!(
+                "these machines have no volume `{word}`, so nothing was changed"
+            ))
+            .hint("`rmachine volume ls` lists the volumes"));
+        }
+        self.require_names()
+    }
+
+    /// Returns whether a value of `--destroy-volume` applies to a volume of this plan.
+    pub(crate) fn gives_up(&self, word: &str) -> bool {
+        self.entries.iter().any(|entry| is_named(&entry.status.volume, word))
+    }
+
+    /// Fails if the plan destroys a volume that a service uses, and the user has not named that volume.
+    pub(crate) fn require_names(&self) -> Result<(), Failure> {
+        let unnamed = self.entries.iter().filter(|it| fates::needs_name(&it.status, it.terms, it.fate));
+        let references = Vec::from_iter(unnamed.map(|entry| entry.reference.as_str()));
+        if references.is_empty() {
+            return Ok(());
+        }
+        Err(Failure::new(format!("this would destroy data that services use: {}", references.join(", ")))
+            .hint(format!("to give it up, add `--destroy-volume {}`", references.join(" --destroy-volume "))))
+    }
+
+    /// Returns the ids of the volumes that the plan restores.
+    pub(crate) fn restored(&self) -> impl Iterator<Item = &String> {
+        self.with(Fate::Restore).map(|entry| &entry.status.volume.id)
+    }
+
+    /// Moves the volumes away, and stores the consent to the restores. The machines must stay if this fails.
+    pub(crate) fn evacuate(&self, context: &Context) -> Result<(), Failure> {
+        for entry in self.with(Fate::Move) {
+            self.move_away(&Volumes::of(context, &entry.cluster)?, entry).map_err(|failure| {
+                let reference = &entry.reference;
+                let way_out = format!("`--destroy-volume {reference}` gives the volume up instead");
+                let hint = [failure.hint.as_str(), &way_out].join("\nhint: ");
+                failure
+                    .within(&format!("{reference} is still on `{}`", entry.status.volume.hostname))
+                    .hint(hint.trim_start_matches("\nhint: "))
+            })?;
+        }
+        self.with(Fate::Restore)
+            .try_for_each(|entry| lost::consent(&Volumes::of(context, &entry.cluster)?, &entry.status.volume))
+    }
+
+    /// Restores or forgets the volumes that were on the machines, which have now left.
+    pub(crate) fn settle(&self, context: &Context) -> Result<(), Failure> {
+        let mut restoring = BTreeSet::new();
+        for entry in self.entries.iter().filter(|entry| entry.terms.has_others) {
+            match entry.fate {
+                Fate::Restore => {
+                    await_removal(context, entry)?;
+                    restoring.insert(&entry.cluster);
+                }
+                Fate::GiveUp => forget(context, entry)?,
+                Fate::Move | Fate::Destroy | Fate::Strand => {}
+            }
+        }
+        restoring.into_iter().try_for_each(|cluster| lost::restore_consented(context, cluster, RESTORE_DELAY))
+    }
+
+    fn with(&self, fate: Fate) -> impl Iterator<Item = &Entry> {
+        self.entries.iter().filter(move |entry| entry.fate == fate)
+    }
+
+    fn is_leaving(&self, machine: &str) -> bool {
+        self.leaving.iter().any(|id| is_same_machine(id, machine))
+    }
+
+    fn move_away(&self, volumes: &Volumes<'_>, entry: &Entry) -> Result<(), Failure> {
+        let id = &entry.status.volume.id;
+        // The volume may be on its way already, for example after an interrupted removal.
+        let running = volumes.find(id)?.map(|status| status.volume).filter(|volume| {
+            volume.transfer.as_ref().is_some_and(|transfer| transfer.phase != Phase::Failed)
+        });
+        watch::transfer(volumes, running.as_slice())?;
+        // It may also have moved together with another volume.
+        if !volumes.find(id)?.is_some_and(|status| self.is_leaving(&status.volume.machine)) {
+            return Ok(());
+        }
+        watch::transfer(volumes, &self.start_move(volumes, id)?)
+    }
+
+    /// Lets a manager choose the machine. If that machine leaves too, offers each machine that stays instead.
+    fn start_move(&self, volumes: &Volumes<'_>, id: &str) -> Result<Vec<Volume>, Failure> {
+        let started = volumes.start_move(id, "")?;
+        if !started.iter().filter_map(|volume| volume.transfer.as_ref()).any(|it| self.is_leaving(&it.to)) {
+            return Ok(started);
+        }
+        volumes.cancel_transfer(id)?;
+        let mut refusal = Failure::new("no machine stays that could take it");
+        for (_, machine) in volumes.machines()?.iter().filter(|(_, machine)| !self.is_leaving(machine)) {
+            match volumes.start_move(id, machine) {
+                Ok(started) => return Ok(started),
+                Err(failure) => refusal = failure,
+            }
+        }
+        Err(refusal)
+    }
+}
+
+/// Waits until the managers have noticed that a volume's machine has left.
+fn await_removal(context: &Context, entry: &Entry) -> Result<(), Failure> {
+    let volume = &entry.status.volume;
+    eventually(context, SETTLE_TIMEOUT, || match Volumes::of(context, &entry.cluster)?.find(&volume.id)? {
+        Some(status)
+            if status.condition != Condition::MachineRemoved && status.volume.machine == volume.machine =>
+        {
+            Err(Failure::new(format!(
+                "the cluster still expects volume {} on {}",
+                volume.name, volume.hostname
+            ))
+            .hint(format!("see `rmachine status --cluster {}`", entry.cluster)))
+        }
+        _ => Ok(()),
+    })
+}
+
+fn forget(context: &Context, entry: &Entry) -> Result<(), Failure> {
+    failure::warn(await_removal(context, entry));
+    let volume = &entry.status.volume;
+    let forgotten = eventually(context, SETTLE_TIMEOUT, || {
+        let volumes = Volumes::of(context, &entry.cluster)?;
+        match volumes.find(&volume.id)? {
+            Some(status) if status.volume.machine == volume.machine => volumes.forget(&volume.id),
+            _ => Ok(()),
+        }
+    });
+    forgotten.map_err(|failure| {
+        failure
+            .within(&format!("the services of volume {} still wait for it", volume.name))
+            .hint(format!("run `rmachine volume rm {} --cluster {}`", entry.reference, entry.cluster))
+    })
+}

@@ -1,0 +1,105 @@
+//! Finds the volume and the backup that the user's words mean. It never guesses between several volumes.
+
+use machine_control::failure::Failure;
+use swarm_api::Timestamp;
+use swarm_api::volumes::{Backup, Volume};
+use time::format_description::well_known::Rfc3339;
+use time::macros::format_description;
+use time::{OffsetDateTime, PrimitiveDateTime};
+
+/// Returns whether `word` is the volume's `NAME`, `NAME@MACHINE` or id.
+pub(crate) fn is_named(volume: &Volume, word: &str) -> bool {
+    word == volume.id || word == volume.name || word.split_once('@') == Some((&volume.name, &volume.hostname))
+}
+
+/// Returns the volume that `word` names, if there is one. Fails if there are several.
+pub(crate) fn find<'a>(
+    volumes: impl IntoIterator<Item = &'a Volume>,
+    word: &str,
+) -> Result<Option<&'a Volume>, Failure> {
+    let found: Vec<_> = volumes.into_iter().filter(|volume| is_named(volume, word)).collect();
+    if found.len() <= 1 {
+        return Ok(found.first().copied());
+    }
+    let describe = |volume: &&Volume| {
+        let backup = super::last_backup(volume, super::now());
+        format!("{}@{} (id {}, last backup: {backup})", volume.name, volume.hostname, volume.id)
+    };
+    let lines: Vec<_> = found.iter().map(describe).collect();
+    Err(Failure::new(format!("there are {} volumes named `{word}`", found.len()))
+        .hint(format!("write NAME@MACHINE, or the id:\n  {}", lines.join("\n  "))))
+}
+
+/// Returns the newest backup that is not newer than `at`. Times are compared in whole seconds, as they are shown.
+pub(crate) fn backup(backups: &[Backup], at: Option<Timestamp>) -> Option<&Backup> {
+    let is_early_enough = |backup: &&Backup| at.is_none_or(|at| seconds(backup.time) <= seconds(at));
+    backups.iter().filter(is_early_enough).max_by_key(|backup| backup.time)
+}
+
+/// Reads the value of `--at`: a time, or a duration before `now`.
+pub(crate) fn parse_time(text: &str, now: Timestamp) -> Result<Timestamp, String> {
+    let exact = OffsetDateTime::parse(text, &Rfc3339).ok().or_else(|| {
+        let format = format_description!("[year]-[month]-[day] [hour]:[minute]");
+        let minute = PrimitiveDateTime::parse(text, format).ok()?;
+        Some(minute.replace_second(59).ok()?.assume_utc())
+    });
+    let nanos = match exact {
+        Some(time) => Some(time.unix_timestamp_nanos()),
+        None => go_duration::parse(text)
+            .ok()
+            .and_then(|ago| Some(i128::from(now.0) - i128::try_from(ago.as_nanos()).ok()?)),
+    };
+    nanos.and_then(|nanos| i64::try_from(nanos).ok()).map(Timestamp).ok_or_else(|| {
+        "write a time such as 2027-01-04T09:30:00Z or '2027-01-04 09:30' (in UTC), or an age such as 36h"
+            .to_owned()
+    })
+}
+
+/// Formats a time so that [`parse_time`] reads it.
+pub(crate) fn format_time(time: Timestamp) -> String {
+    let time = OffsetDateTime::from_unix_timestamp(seconds(time)).unwrap_or(OffsetDateTime::UNIX_EPOCH);
+    time.format(&Rfc3339).unwrap_or_default()
+}
+
+fn seconds(time: Timestamp) -> i64 {
+    time.0.div_euclid(1_000_000_000)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::volumes::example;
+
+    #[test]
+    fn two_volumes_of_one_name_are_never_guessed() {
+        let volumes = [example("data", "a"), example("data", "b"), example("logs", "a")].map(|it| it.volume);
+        let id = |word| find(&volumes, word).map(|found| found.map(|volume| volume.id.as_str()));
+        assert_eq!(id("logs").unwrap(), Some("logs-on-a"));
+        assert_eq!(id("data@b").unwrap(), Some("data-on-b"));
+        assert_eq!(id("data-on-a").unwrap(), Some("data-on-a"));
+        assert_eq!(id("logs@b").unwrap(), None);
+        assert_eq!(id("dat").unwrap(), None);
+        assert!(id("data").unwrap_err().hint.contains("data@b (id data-on-b"));
+    }
+
+    #[test]
+    fn a_time_selects_the_newest_backup_that_is_not_later() {
+        let time = |text| parse_time(text, Timestamp(0)).unwrap();
+        let backups = ["2027-01-03T09:30:10.5Z", "2027-01-04T09:30:10.5Z"].map(|text| {
+            let mut backup = Backup::default();
+            backup.time = time(text);
+            backup
+        });
+        let now = time("2027-01-04T12:00:00Z");
+        let chosen = |text: &str| backup(&backups, Some(parse_time(text, now).unwrap()));
+        assert_eq!(backup(&backups, None), Some(&backups[1]));
+        assert_eq!(chosen(&format_time(backups[1].time)), Some(&backups[1]));
+        assert_eq!(chosen("2027-01-04 09:30"), Some(&backups[1]));
+        assert_eq!(chosen("2027-01-04T10:00:00+01:00"), Some(&backups[0]));
+        assert_eq!(chosen("3h"), Some(&backups[0]));
+        assert_eq!(chosen("48h"), None);
+        for text in ["", "yesterday", "2027-01-04", "9999-01-01T00:00:00Z", "-1h"] {
+            assert!(parse_time(text, now).is_err(), "{text}");
+        }
+    }
+}
