@@ -399,7 +399,9 @@ impl<'a> Requests<'a> {
                     .any(|it| volumes.iter().any(|v| v.name == *it))
         };
         for task in state.tasks.values().map(Box::as_ref).filter(comes_along) {
-            let request = Request::of(state, task);
+            // A task keeps its spec when only the service's placement changes, but its successor gets the new one.
+            let spec = state.services[&task.service_id].spec.task_template.clone().into();
+            let request = Request::of(state, &TaskRecord { spec, ..task.clone() });
             if let Some(obstacle) = candidate.obstacle(&request) {
                 return Some(format!("cannot run {}: it {obstacle}", task.service_name));
             }
