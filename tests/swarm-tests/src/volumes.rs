@@ -27,6 +27,12 @@ impl Node {
         self.must(&curl("DELETE", &path));
     }
 
+    /// Asks this manager to forget a volume, as soon as no task runs on it.
+    pub fn forget_volume(&self, name: &str) {
+        let path = format!("volumes/{}", self.volume(name)["id"].as_str().unwrap_or_default());
+        self.wait_for(&format!("{} >&2", curl("DELETE", &path)), "");
+    }
+
     /// Waits until a volume's transfer has ended.
     ///
     /// # Errors

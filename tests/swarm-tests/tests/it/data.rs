@@ -2,25 +2,30 @@
 
 use std::io::{Read as _, Write as _};
 use std::net::{Ipv4Addr, TcpStream};
+use std::path::PathBuf;
 use std::time::Duration;
 
 use serde_json::json;
 use swarm_tests::floating::{CURL, Home};
 use swarm_tests::{Lab, Node, machines};
 
-const CREATE: &str = "docker service create -d --no-resolve-image --restart-delay 100ms";
+pub(crate) const CREATE: &str = "docker service create -d --no-resolve-image --restart-delay 100ms";
 /// The command that tags the image with the name of a registry on localhost, so that the pull before each task never
 /// leaves the node.
-const TAG: &str = "docker tag busybox localhost:1/busybox";
-const UPDATE: &str = "docker service update -d --no-resolve-image";
-const ERROR: &str = "docker service ps db --no-trunc -f desired-state=running --format '{{.Error}}'";
+pub(crate) const TAG: &str = "docker tag busybox localhost:1/busybox";
+pub(crate) const UPDATE: &str = "docker service update -d --no-resolve-image";
+pub(crate) const ERROR: &str =
+    "docker service ps db --no-trunc -f desired-state=running --format '{{.Error}}'";
+/// The options that give a service this computer's programs and libraries.
+pub(crate) const PROGRAMS: &str =
+    "$(for it in /usr /lib*; do echo --mount type=bind,ro,src=$it,dst=$it; done)";
 /// The script that starts PostgreSQL. Like the stock image, it creates an empty database if it finds none.
 const POSTGRES: &str = "mkdir -p /data/pg; chown nobody /data/pg; chmod 1777 /tmp
 [ -e /data/pg/PG_VERSION ] || su -s /bin/sh nobody -c \"$BIN/initdb -N -A trust -D /data/pg\"
 echo 'host all all all trust' >/data/pg/pg_hba.conf
 exec start-stop-daemon -S -c nobody -x $BIN/postgres -- -D /data/pg -h '*' -k /tmp";
 
-fn wait_until_on(manager: &Node, service: &str, nodes: &str) {
+pub(crate) fn wait_until_on(manager: &Node, service: &str, nodes: &str) {
     let list = format!(
         "docker service ps {service} --format '{{{{.Node}}}} {{{{.DesiredState}}}} {{{{.CurrentState}}}}'"
     );
@@ -29,7 +34,7 @@ fn wait_until_on(manager: &Node, service: &str, nodes: &str) {
 
 /// Starts a service on `node` by using a placement constraint, and then removes the constraint, so that the spec no
 /// longer ties the service to that node.
-fn create_on(manager: &Node, node: &Node, service: &str, replicas: usize, arguments: &str) {
+pub(crate) fn create_on(manager: &Node, node: &Node, service: &str, replicas: usize, arguments: &str) {
     let constraint = format!("node.hostname=={}", node.name);
     manager.must(&format!(
         "{CREATE} --name {service} --replicas {replicas} --constraint {constraint} {arguments}"
@@ -38,10 +43,15 @@ fn create_on(manager: &Node, node: &Node, service: &str, replicas: usize, argume
     manager.must(&format!("{UPDATE} --constraint-rm {constraint} {service}"));
 }
 
+/// Returns the directory of PostgreSQL's programs, if they are installed.
+pub(crate) fn postgresql() -> Option<PathBuf> {
+    let versions = std::fs::read_dir("/usr/lib/postgresql").into_iter().flatten().flatten();
+    versions.map(|it| it.path().join("bin")).find(|it| it.join("postgres").exists())
+}
+
 #[test]
 fn postgresql_keeps_every_row_and_a_web_service_every_request() {
-    let versions = std::fs::read_dir("/usr/lib/postgresql").into_iter().flatten().flatten();
-    let Some(bin) = versions.map(|it| it.path().join("bin")).find(|it| it.join("postgres").exists()) else {
+    let Some(bin) = postgresql() else {
         return must_run::skip("PostgreSQL is not installed");
     };
     let bin = bin.display();
@@ -53,9 +63,8 @@ fn postgresql_keeps_every_row_and_a_web_service_every_request() {
     }
     std::fs::write(first.dir().join("postgres"), POSTGRES).unwrap();
     first.must("docker config create postgres postgres");
-    let programs = "$(for it in /usr /lib*; do echo --mount type=bind,ro,src=$it,dst=$it; done)";
     let database = format!(
-        "--mount src=data,dst=/data {programs} -e BIN={bin} -p 5432:5432 --config postgres --stop-signal INT localhost:1/busybox sh /postgres"
+        "--mount src=data,dst=/data {PROGRAMS} -e BIN={bin} -p 5432:5432 --config postgres --stop-signal INT localhost:1/busybox sh /postgres"
     );
     create_on(first, second, "db", 1, &database);
     let web = "-p 8080:80 --update-order start-first --health-cmd 'wget -qO- 127.0.0.1/passwd' --health-interval 1s \

@@ -25,4 +25,5 @@ mod stopping;
 mod tasks;
 mod transcript;
 mod volume_moves;
+mod volumes;
 mod workers;
