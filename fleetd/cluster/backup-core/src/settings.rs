@@ -35,8 +35,8 @@ pub struct Upload {
     pub bucket: Bucket,
     /// The age public key for which backups are encrypted.
     pub recipient: String,
-    /// Whether volumes are uploaded too. Settings from releases up to 0.5.0 lack this field, so their volumes stay on
-    /// the machines until an administrator decides otherwise.
+    /// Whether volumes and pushed images are uploaded too. Settings from releases up to 0.5.0 lack this field, so
+    /// those stay on the machines until an administrator decides otherwise.
     #[serde(default)]
     pub volumes: bool,
 }

@@ -44,6 +44,19 @@ pub fn expired(snapshots: Vec<String>, new: &str, keep: usize) -> Vec<String> {
     retention::expired(&backups, new, keep, u64::MAX).into_iter().map(|it| it.name.clone()).collect()
 }
 
+/// Returns the positions of the snapshots of images that can be forgotten. `snapshots` has each one's image, and the
+/// time at which a service last used that image, from oldest to newest. An image stays as long as a backup of the store
+/// may need it. The newest snapshot always stays.
+#[must_use]
+pub fn expired_images<T: Ord>(snapshots: &[(T, i64)], oldest_store_backup: i64) -> Vec<usize> {
+    let mut seen = BTreeSet::new();
+    let newest_first = snapshots.iter().enumerate().rev();
+    let expired = newest_first.filter(|(position, (image, time))| {
+        !seen.insert(image) || *time < oldest_store_backup && position + 1 < snapshots.len()
+    });
+    expired.map(|(position, _)| position).collect()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -62,6 +75,13 @@ mod tests {
         for text in ["", "0", "2", "-1s", "2h"] {
             assert!(max_pause([Some(text)]).is_err(), "{text}");
         }
+    }
+
+    #[test]
+    fn an_image_stays_while_a_backup_of_the_store_may_need_it() {
+        let snapshots = [("gone", 1), ("web", 2), ("replaced", 2), ("web", 3)];
+        assert_eq!(expired_images(&snapshots, 2), [1, 0]);
+        assert_eq!(expired_images(&snapshots, 9), [2, 1, 0]);
     }
 
     #[test]

@@ -7,7 +7,8 @@
 //! | `ID.json` | an [`Entry`], which says whose data that is |
 //! | `ID.password.age` | the repository's password, encrypted for the owner of `backup.key` |
 //!
-//! The uploads of the store are listed without subdirectories, so no release prunes these objects.
+//! The pushed images of a swarm are kept in the same way, in `images/SWARM/…` and `images/SWARM.password.age`. The
+//! uploads of the store are listed without subdirectories, so no release prunes any of these objects.
 
 use std::io::{Read as _, Write as _};
 use std::ops::Range;
@@ -23,6 +24,7 @@ use crate::encryption::{self, PrivateKeys};
 use crate::s3::{Depth, S3};
 
 const DIRECTORY: &str = "volumes/";
+const IMAGES: &str = "images/";
 const MAX_ENTRY: usize = 1 << 20;
 const MAX_PASSWORD: u64 = 1024;
 const PARALLEL_READS: usize = 16;
@@ -85,17 +87,25 @@ fn digest(password: &str) -> String {
     hex::encode(Sha256::digest(password))
 }
 
+/// Returns the name that stands in place of a volume's id for the repository of a swarm's images.
+#[must_use]
+pub fn images_of(swarm: &str) -> String {
+    format!("{IMAGES}{swarm}")
+}
+
 /// The objects of one volume. Paths are relative to its repository.
 pub struct Objects {
     s3: S3,
-    id: String,
+    /// The repository's name within the bucket's location.
+    base: String,
 }
 
 impl Objects {
-    /// Fails if `id` is not valid.
+    /// Fails unless `id` is a valid id of a volume, or comes from [`images_of`].
     pub fn new(s3: S3, id: &str) -> Result<Self> {
+        let (directory, id) = id.strip_prefix(IMAGES).map_or((DIRECTORY, id), |swarm| (IMAGES, swarm));
         ensure!(is_id(id), "`{id:.80}` is not a valid id of a volume");
-        Ok(Self { s3, id: id.to_owned() })
+        Ok(Self { s3, base: format!("{directory}{id}") })
     }
 
     /// Returns the paths and sizes of all objects below a directory of the repository.
@@ -122,7 +132,7 @@ impl Objects {
     /// Stores the volume's [`Entry`].
     pub async fn save_entry(&self, volume: Volume, password: &str) -> Result<()> {
         let entry = serde_json::to_vec_pretty(&Entry { volume, password_digest: digest(password) })?;
-        self.s3.write(&format!("{DIRECTORY}{}.json", self.id), entry.into()).await
+        self.s3.write(&format!("{}.json", self.base), entry.into()).await
     }
 
     /// Stores the repository's password, encrypted for `recipient`.
@@ -138,14 +148,14 @@ impl Objects {
     }
 
     fn password_name(&self) -> String {
-        format!("{DIRECTORY}{}.password.age", self.id)
+        format!("{}.password.age", self.base)
     }
 
     /// Returns the name of a repository's object. No path leads out of the repository.
     fn name(&self, path: &str) -> Result<String> {
         let is_valid = path.split('/').count() <= 3 && path.split('/').all(is_id);
         ensure!(is_valid, "`{path:.80}` is not a valid path in a repository");
-        Ok(format!("{DIRECTORY}{}/{path}", self.id))
+        Ok(format!("{}/{path}", self.base))
     }
 }
 
@@ -160,6 +170,7 @@ mod tests {
         let bucket = Bucket::new("s3://b/p".parse().unwrap(), "id".into(), "secret".into());
         let objects = |id| Objects::new(S3::new(&bucket).unwrap(), id);
         assert!(objects("..").is_err() && objects("a/b").is_err() && objects("").is_err());
+        assert!(objects("images/..").is_err());
         let objects = objects("a1").unwrap();
         assert_eq!(objects.name("data/0f/0f12").unwrap(), "volumes/a1/data/0f/0f12");
         for path in ["", "../b/config", "data/../../b.json", "/config", "data//x", "%2e%2e/x", "config?acl"] {

@@ -35,7 +35,7 @@ const LATEST: i64 = 253_402_300_799;
 
 impl Writer<'_> {
     /// Backs up `directory`, which holds the data of the instant `time`.
-    pub fn back_up(&self, directory: &Path, time: OffsetDateTime) -> Result<Snapshot> {
+    pub fn back_up(&self, directory: &Path, time: OffsetDateTime, tags: Vec<String>) -> Result<Snapshot> {
         let repository = self.repository;
         let lock = self.lock(false)?;
         let index = Index::load(repository)?;
@@ -56,9 +56,17 @@ impl Writer<'_> {
         })?;
         let paths = vec![format!("/{TOP}")];
         let mut snapshot =
-            Snapshot { id: Id::default(), time, tree, paths, writer: self.name.into(), summary };
+            Snapshot { id: Id::default(), time, tree, paths, writer: self.name.into(), tags, summary };
         lock.check()?;
         snapshot.id = repository.write_document(Kind::Snapshot, &snapshot)?;
+        Ok(snapshot)
+    }
+
+    /// Adds a snapshot of this writer that has the data and tags of the snapshot `id`, and a new time.
+    pub fn renew(&self, id: Id, time: OffsetDateTime) -> Result<Snapshot> {
+        let _lock = self.lock(false)?;
+        let mut snapshot = Snapshot { time, writer: self.name.into(), ..self.repository.snapshot(id)? };
+        snapshot.id = self.repository.write_document(Kind::Snapshot, &snapshot)?;
         Ok(snapshot)
     }
 }

@@ -26,6 +26,8 @@ pub struct Snapshot {
     /// The name of the [`Writer`](crate::Writer) that made the backup.
     #[serde(default, rename = "hostname")]
     pub writer: String,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub tags: Vec<String>,
     #[serde(default)]
     pub(crate) summary: Summary,
 }

@@ -66,11 +66,17 @@ impl Backups {
             self.bucket(|schedule| schedule.found([time], time));
             self.state().unpruned = Some(newest);
         }
-        let Some(newest) = self.state().unpruned.clone() else { return Ok(()) };
-        for old in retention::expired(&backups, &newest, settings.keep, u64::MAX) {
-            s3.delete(&old.name).await?;
+        let unpruned = self.state().unpruned.clone();
+        if let Some(newest) = unpruned {
+            for old in retention::expired(&backups, &newest, settings.keep, u64::MAX) {
+                s3.delete(&old.name).await?;
+            }
+            self.state().unpruned = None;
         }
-        self.state().unpruned = None;
+        if let (true, Some(node)) = (upload.volumes, api.node()) {
+            let oldest = backups.first().map_or(time, |backup| backup.time);
+            Box::pin(node.save_images(upload, &uploader, oldest)).await?;
+        }
         Ok(())
     }
 

@@ -24,8 +24,9 @@ impl Node {
         // tasks.
         while lease.wait_for(Option::is_some).await.is_ok() {
             self.removed.store(false, Ordering::Relaxed);
+            let client = self.membership.cluster.client().clone();
             tokio::select! {
-                () = swarm_agent::run_with_ttl(self.agent_config(), self.membership.cluster.client().clone(), ttl) => {}
+                () = swarm_agent::run_with_images(self.agent_config(), client, ttl, self.saved_images()) => {}
                 () = self.until_removed(&lease) => {}
             }
             tracing::warn!("this node was removed from the swarm: its tasks stop");

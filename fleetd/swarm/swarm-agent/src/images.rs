@@ -9,6 +9,7 @@ use serde::Deserialize;
 use swarm_core::platforms::{UNSUPPORTED_PLATFORM, image_architecture};
 use tokio::time::{Instant, timeout};
 
+use crate::ImageSource;
 use crate::engine::{Engine, EngineError, Result, found, invalid};
 
 /// How long a pull may go without progress.
@@ -23,12 +24,16 @@ type Outcome = Result<Option<String>>;
 type LastPull = tokio::sync::Mutex<Option<(Instant, Outcome)>>;
 
 /// The pulls in progress, by image and credentials.
-#[derive(Default)]
 pub(crate) struct Images {
+    source: Option<ImageSource>,
     pulls: Mutex<BTreeMap<(String, String), Weak<LastPull>>>,
 }
 
 impl Images {
+    pub(crate) fn new(source: Option<ImageSource>) -> Self {
+        Self { source, pulls: Mutex::default() }
+    }
+
     /// Pulls an image. A failed pull is not an error if the engine already has the image, because the image may have
     /// been built locally.
     pub(crate) async fn ensure(&self, engine: &Engine, image: &str, auth: &str) -> Outcome {
@@ -37,7 +42,14 @@ impl Images {
         let mut last = shared.lock().await;
         match &*last {
             Some((began, outcome)) if *began + SAME_TIME >= needed_at => outcome.clone(),
-            _ => last.insert((Instant::now(), ensure(engine, image, auth).await)).1.clone(),
+            _ => {
+                if let Some(source) = &self.source
+                    && !is_present(engine, image).await?
+                {
+                    source(image.to_owned()).await;
+                }
+                last.insert((Instant::now(), ensure(engine, image, auth).await)).1.clone()
+            }
         }
     }
 
@@ -51,11 +63,15 @@ impl Images {
     }
 }
 
+async fn is_present(engine: &Engine, image: &str) -> Result<bool> {
+    Ok(found(engine.client.call(&Request::get(format!("/images/{image}/json"))).await)?.is_some())
+}
+
 async fn ensure(engine: &Engine, image: &str, auth: &str) -> Outcome {
     if std::env::var_os("DOCKER_SERVICE_PREFER_OFFLINE_IMAGE").is_some_and(|value| value == "1") {
         return Ok(None);
     }
-    let present = found(engine.client.call(&Request::get(format!("/images/{image}/json"))).await)?.is_some();
+    let present = is_present(engine, image).await?;
     if present && (image.contains('@') || image.starts_with("sha256:")) {
         return Ok(None);
     }

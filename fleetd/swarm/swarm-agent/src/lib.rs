@@ -55,6 +55,9 @@ pub type BoxFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 /// or config.
 pub type Secrets = Arc<dyn Fn(String, String) -> BoxFuture<Result<Bytes, String>> + Send + Sync>;
 
+/// Gives the engine an image that it lacks and that may be in no registry, if it can. The argument is the image's name.
+pub type ImageSource = Arc<dyn Fn(String) -> BoxFuture<()> + Send + Sync>;
+
 /// What the agent must know of its machine.
 #[derive(Clone)]
 pub struct Config {
@@ -96,6 +99,16 @@ pub async fn run(config: Config, client: kv_client::Client) {
 
 /// Runs the agent like [`run`]. The node counts as down once it has been unable to reach the store for `ttl`.
 pub async fn run_with_ttl(config: Config, client: kv_client::Client, ttl: Duration) {
+    run_with_images(config, client, ttl, None).await;
+}
+
+/// Runs the agent like [`run_with_ttl`]. A missing image is requested from `source` before it is pulled.
+pub async fn run_with_images(
+    config: Config,
+    client: kv_client::Client,
+    ttl: Duration,
+    source: Option<ImageSource>,
+) {
     let agent = Arc::new(Agent {
         ttl,
         engine: Engine::new(&config.engine_socket),
@@ -105,7 +118,7 @@ pub async fn run_with_ttl(config: Config, client: kv_client::Client, ttl: Durati
         assignments: watch::Sender::default(),
         networks: watch::Sender::default(),
         reports: reports::Reports::default(),
-        images: images::Images::default(),
+        images: images::Images::new(source),
         volumes: volumes::Volumes::default(),
         starts: Semaphore::new(PARALLEL_STARTS),
         config,

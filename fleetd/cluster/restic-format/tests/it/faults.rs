@@ -130,7 +130,7 @@ fn no_prune_runs_during_another_writers_backup() {
     };
     let repository = fixture.repository().unwrap();
     Writer::new(&repository, "other", &try_prune)
-        .back_up(&fixture.path("_data"), OffsetDateTime::now_utc())
+        .back_up(&fixture.path("_data"), OffsetDateTime::now_utc(), Vec::new())
         .unwrap();
     assert_eq!(repository.snapshots().unwrap().len(), 3);
 }

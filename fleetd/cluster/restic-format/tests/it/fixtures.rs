@@ -44,8 +44,11 @@ impl Fixture {
     }
 
     pub(crate) fn back_up(&self) -> Result<Snapshot> {
-        Writer::new(&self.repository()?, "test", &|| Ok(()))
-            .back_up(&self.path("_data"), OffsetDateTime::now_utc())
+        Writer::new(&self.repository()?, "test", &|| Ok(())).back_up(
+            &self.path("_data"),
+            OffsetDateTime::now_utc(),
+            Vec::new(),
+        )
     }
 
     pub(crate) fn prune(&self, expired: &[Id]) -> Result<()> {

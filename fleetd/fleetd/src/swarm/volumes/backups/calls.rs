@@ -43,6 +43,13 @@ pub(super) enum Call {
     OpenForRestore {
         volume: String,
     },
+    /// Returns the id of a pushed image's build for this architecture, or `null` if the bucket cannot have one.
+    FindImage {
+        image: String,
+        architecture: String,
+    },
+    /// Returns the [`Access`] to the repository of the images, which every machine may read, or `null`.
+    OpenImages,
     /// Saves the volume's record in the bucket, with this backup as its last.
     Finish {
         volume: String,
@@ -58,6 +65,12 @@ pub(super) enum Call {
     Start {
         volume: String,
     },
+}
+
+impl Call {
+    fn is_quick(&self) -> bool {
+        matches!(self, Self::Plan | Self::FindImage { .. } | Self::Start { .. })
+    }
 }
 
 /// An operation on a repository. A listing is answered as JSON.
@@ -115,7 +128,7 @@ impl Node {
         for address in known.into_iter().chain(managers.into_values().filter(|it| Some(*it) != known)) {
             let attempt = async {
                 // A manager that is off must not cost the long time limit.
-                if Some(address) != known && !matches!(call, Call::Plan) {
+                if Some(address) != known && !call.is_quick() {
                     self.call_node(&address.to_string(), &Call::Plan, Bytes::new()).await?;
                 }
                 self.call_node(&address.to_string(), &call, body.clone()).await
@@ -136,8 +149,7 @@ impl Node {
         let query = form_urlencoded::Serializer::new(String::new()).append_pair("call", &json).finish();
         let path = format!("{BACKUP_PATH}?{query}");
         let request = PeerRequest { method: Method::POST, body, ..PeerRequest::get(address, &path) };
-        let limit =
-            if matches!(call, Call::Plan | Call::Start { .. }) { QUICK_TIMEOUT } else { BUCKET_TIMEOUT };
+        let limit = if call.is_quick() { QUICK_TIMEOUT } else { BUCKET_TIMEOUT };
         let identity = self.membership.api.identity().context("this node has no certificate")?;
         let exchange = async {
             let (head, body) = request.open_within(limit, identity).await?.into_parts();

@@ -94,6 +94,21 @@ impl Node {
                     password.ok_or_else(|| refusal(format!("{} has no backup of it", bucket.location)))?;
                 json(&Access { volume, place: place(bucket), password, writer: String::new() })
             }
+            Call::FindImage { image, architecture } => match settings.readable_bucket() {
+                Some(_) => json(&self.build_for(&image, &architecture).await?),
+                None => json(&()),
+            },
+            Call::OpenImages => {
+                let bucket = readable(&settings)?;
+                let volume = self.image_repository().await?;
+                let password = self.working_password(bucket, &volume).await?;
+                json(&password.map(|password| Access {
+                    volume,
+                    place: place(bucket),
+                    password,
+                    writer: String::new(),
+                }))
+            }
             Call::Finish { volume, place, backup } => {
                 let mut record = self.held_by(caller, &volume).await?;
                 let bucket = at(&uploading(&settings)?.bucket, &place)?;
@@ -121,6 +136,12 @@ impl Node {
         action: &Action,
     ) -> Result<&'a Bucket> {
         let is_holder = self.volume_record(id).await?.is_some_and(|volume| volume.machine == caller);
+        if matches!(action, Action::List(_) | Action::Read(..))
+            && !is_holder
+            && id == self.image_repository().await?
+        {
+            return readable(settings);
+        }
         // Most calls need only one record.
         let records = match action {
             Action::Write(_) => Records::new(),

@@ -39,7 +39,7 @@ impl Node {
         let writer = access.writer.clone();
         let progress = Progress::default();
         let snapshot = self.with_repository(access, &progress, move |repository, bridge| {
-            Writer::new(repository, &writer, &|| bridge.check()).back_up(&copy, time.into())
+            Writer::new(repository, &writer, &|| bridge.check()).back_up(&copy, time.into(), Vec::new())
         });
         let backup = backup_of(&snapshot.await?);
         let finish = Call::Finish {

@@ -9,7 +9,8 @@
 //! | `holder` | the volume's machine | decides when to back up, and reports the outcomes |
 //! | `job`, `staging`, `pause` | the volume's machine | take one backup |
 //! | `restore` | the receiving machine | fills a transfer's directory |
-//! | `calls`, `storage` | both | reach a repository through a manager |
+//! | `images` | the leader; any machine | saves the pushed images that services use; loads one that a task lacks |
+//! | `calls`, `storage` | any machine | reach a repository through a manager |
 //! | `gateway` | a manager | checks those calls against the volumes' records, and performs them |
 //! | `bucket`, `admin` | a manager | open repositories, and serve the administrator's routes |
 //!
@@ -21,6 +22,7 @@ mod bucket;
 mod calls;
 mod gateway;
 mod holder;
+mod images;
 mod job;
 mod pause;
 mod restore;
@@ -30,7 +32,7 @@ mod storage;
 pub(crate) use calls::BACKUP_PATH;
 use swarm_api::Timestamp;
 use swarm_api::volumes::Backup;
-use tokio::sync::Semaphore;
+use tokio::sync::{Mutex, Semaphore};
 use volume_copy::Progress;
 
 use crate::swarm::error::{Error, status};
@@ -43,11 +45,17 @@ pub(in crate::swarm) struct VolumeBackups {
     holder: holder::Holder,
     /// Limits the bytes of other machines' uploads that a manager holds in memory.
     upload_memory: Semaphore,
+    /// Held while an image is loaded, since all of them pass through one directory.
+    loading_image: Mutex<()>,
 }
 
 impl Default for VolumeBackups {
     fn default() -> Self {
-        Self { holder: holder::Holder::default(), upload_memory: Semaphore::new(restic_format::MAX_OBJECT) }
+        Self {
+            holder: holder::Holder::default(),
+            upload_memory: Semaphore::new(restic_format::MAX_OBJECT),
+            loading_image: Mutex::default(),
+        }
     }
 }
 

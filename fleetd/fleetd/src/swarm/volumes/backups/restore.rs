@@ -82,7 +82,7 @@ async fn until_cancelled(progress: &Progress) {
 }
 
 /// Removes what an earlier attempt has left. The directory is replaced, so that it keeps no default ACL either.
-fn empty(directory: &Path) -> io::Result<()> {
+pub(super) fn empty(directory: &Path) -> io::Result<()> {
     match std::fs::remove_dir_all(directory) {
         Err(error) if error.kind() != ErrorKind::NotFound => Err(error),
         _ => std::fs::create_dir(directory),
@@ -90,13 +90,13 @@ fn empty(directory: &Path) -> io::Result<()> {
 }
 
 /// Checks that `bytes` fit, and leave room for the store and the other volumes.
-fn check_space(directory: &Path, bytes: u64) -> restic_format::Result<()> {
+pub(super) fn check_space(directory: &Path, bytes: u64) -> restic_format::Result<()> {
     let disk = rustix::fs::statvfs(directory).map_err(|error| Error::File {
         action: "measure",
         path: directory.to_owned(),
         source: error.into(),
     })?;
     let disk = Disk::new(disk.f_blocks * disk.f_frsize, disk.f_bavail * disk.f_frsize);
-    let advice = "delete something there, or restore to a machine with a larger disk";
+    let advice = "delete something there, or use a machine with a larger disk";
     disk.make_room(&[], bytes).map(drop).map_err(|reason| failed(refusal(format!("{reason}; {advice}"))))
 }
