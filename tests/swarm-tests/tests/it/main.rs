@@ -24,6 +24,7 @@ mod soak;
 mod stopping;
 mod tasks;
 mod transcript;
+mod volume_backups;
 mod volume_moves;
 mod volumes;
 mod workers;
