@@ -72,6 +72,7 @@ services:
       - { type: volume, source: data, target: /part, volume: { subpath: a } }
     deploy:
       replicas: 0
+      labels: [rmachine.volumes=ignore]
       endpoint_mode: VIP
       placement:
         constraints: [node.role == manager]

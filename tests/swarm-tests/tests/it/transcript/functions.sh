@@ -39,7 +39,8 @@ services:
     secrets: [password]
     configs: [{source: settings, target: /etc/settings}]
     volumes: ["data:/data"]
-    deploy: {replicas: $1, resources: {limits: {memory: 64M}}}
+    # Without the label, which Docker ignores, our replicas would all run where the volume is.
+    deploy: {replicas: $1, labels: [rmachine.volumes=ignore], resources: {limits: {memory: 64M}}}
   cache:
     image: busybox
     ports: ["6379:6379"]
