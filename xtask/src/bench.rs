@@ -9,7 +9,6 @@ mod create;
 mod footprint;
 pub(crate) mod guest;
 mod kubernetes;
-mod mesh;
 mod network;
 mod parts;
 mod peer;
@@ -17,6 +16,7 @@ mod ports;
 mod shares;
 mod shell;
 mod socket;
+mod swarm;
 mod targets;
 
 use std::process::Command;

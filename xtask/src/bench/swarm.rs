@@ -1,0 +1,55 @@
+//! Runs the examples of swarm-tests against the image's daemons. They measure how the routing mesh and a floating
+//! address recover after a machine is killed, and how fast a volume moves.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use anyhow::{Context, Result};
+use serde_json::{Value, json};
+
+use crate::{cargo, setup};
+
+pub(super) fn mesh_figures() -> Result<Value> {
+    let programs = programs()?;
+    setup::on_demand("keepalived")?;
+    let mut figures = figures_of(&mut example("failover", &programs))?;
+    figures["floating"] = figures_of(&mut example("floating", &programs))?;
+    Ok(figures)
+}
+
+pub(super) fn move_figures() -> Result<Value> {
+    let mut bench = example("moves", &programs()?);
+    let runner = json!([cargo::root().join("xtask/projects/on-new-disk"), cargo::target_dir()]);
+    bench.arg("--config").arg(format!("target.'cfg(unix)'.runner = {runner}"));
+    // The usual mount point is below `/run`, which each node replaces with its own.
+    figures_of(bench.env("MOUNT_POINT", "/var/tmp/swarm-bench"))
+}
+
+/// Builds the daemons, and returns a directory that has each under its own name.
+fn programs() -> Result<PathBuf> {
+    setup::run(&setup::Args { references: true })?;
+    let built = images::programs::build(&cargo::root(), &["rmachine", "hostos-units"], &|what| {
+        eprintln!("    {what}")
+    })?;
+    let dir = cargo::target_dir().join("bench/swarm");
+    let _ = fs::remove_dir_all(&dir);
+    fs::create_dir_all(&dir).with_context(|| format!("could not create {}", dir.display()))?;
+    for name in ["engined", "fleetd", "kvd"] {
+        fs::hard_link(&built.hostbox, dir.join(name))?;
+    }
+    for name in ["engine-shim", "hostos-units", "rmachine"] {
+        fs::hard_link(built.hostbox.with_file_name(name), dir.join(name))?;
+    }
+    Ok(dir)
+}
+
+fn example(name: &str, programs: &Path) -> Command {
+    let mut example = cargo::cargo(["run", "--quiet", "-p", "swarm-tests", "--example", name]);
+    example.env("SWARM_TESTS_PROGRAMS", programs).env("PATH", setup::path_with_references());
+    example
+}
+
+fn figures_of(example: &mut Command) -> Result<Value> {
+    serde_json::from_str(&cargo::output(example)?).context("the example printed no JSON")
+}
