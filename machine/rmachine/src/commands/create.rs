@@ -115,7 +115,8 @@ pub(crate) fn run(context: &Context, args: &Create) -> Result<ExitCode, Failure>
         );
     }
     drop(locks);
-    if !is_new_cluster {
+    // `apply` does this itself, once the new machines have their labels.
+    if !is_new_cluster && args.from_file.options.is_empty() {
         crate::volumes::lost::restore_on_new_machines(context, &cluster);
     }
     kubernetes::finish(context, args, request.as_ref(), &all)

@@ -4,7 +4,7 @@
 //! until their volumes are back, because the restored records name machines that are gone. Each part is skipped if the
 //! cluster shows that it is done, so the command can be repeated, and never rolls back a cluster that works.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::process::ExitCode;
 use std::time::Duration;
@@ -25,6 +25,8 @@ use crate::volumes::{Volumes, now, watch};
 
 /// How long the managers may refuse a restore, while the restored swarm gets to know its new machines.
 const START_TIMEOUT: Duration = Duration::from_secs(90);
+/// How long the preferred machine may be refused before any other will do.
+const PREFERENCE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Changes the file's meaning for a rehearsal, which has no floating addresses and only reads the bucket.
 pub(super) fn make_rehearsal(input: &mut Input) {
@@ -194,25 +196,15 @@ fn restore_volumes(run: &Run<'_>, is_confirmed: bool) -> Result<(), Failure> {
         return Err(Failure::new("no volume was restored").hint("`--yes` skips the question"));
     }
     let mut started = Vec::from_iter(selection.under_way.into_iter().map(|volume| vec![volume]));
-    for (volume, mut request) in selection.restores {
-        if volume.per_machine {
-            // A global service does not wait, so it may already have a new volume on the machine of the same name.
-            request.to.clone_from(&volume.hostname);
-            match volumes.start_restore(&volume.id, &request) {
-                Ok(records) => started.push(records),
-                Err(failure) => eprintln!(
-                    "warning: {}@{} is not restored: {}\nhint: {} restores it beside the present volumes",
-                    volume.name,
-                    volume.hostname,
-                    failure.message,
-                    volumes.command(&format!("restore {} --as NAME", volume.id))
-                ),
-            }
-            continue;
+    // The new machines by the former ones. Volumes that were together stay together where that is allowed.
+    let mut successors = BTreeMap::new();
+    for (volume, request) in selection.restores {
+        let namesake = machines.iter().find(|(name, _)| name.as_str() == volume.hostname).map(|(_, id)| id);
+        let records = start(&volumes, &volume, &request, namesake.or(successors.get(&volume.machine)))?;
+        if let Some(transfer) = records.first().and_then(|record| record.transfer.as_ref()) {
+            successors.insert(volume.machine, transfer.to.clone());
         }
-        let result = eventually(context, START_TIMEOUT, || volumes.start_restore(&volume.id, &request));
-        started
-            .push(result.map_err(|failure| failure.within(&format!("could not restore {}", volume.name)))?);
+        started.push(records);
     }
     started.iter().try_for_each(|started| watch::transfer(&volumes, started))?;
     if !selection.lacking.is_empty() {
@@ -223,6 +215,35 @@ fn restore_volumes(run: &Run<'_>, is_confirmed: bool) -> Result<(), Failure> {
             )));
     }
     Ok(())
+}
+
+/// Starts to restore a volume, on the `preferred` machine if the managers accept that one.
+fn start(
+    volumes: &Volumes<'_>,
+    volume: &Volume,
+    request: &RestoreRequest,
+    preferred: Option<&String>,
+) -> Result<Vec<Volume>, Failure> {
+    let attempt = |to: &str, limit| {
+        let mut request = request.clone();
+        to.clone_into(&mut request.to);
+        eventually(volumes.context, limit, || volumes.start_restore(&volume.id, &request))
+    };
+    if volume.per_machine {
+        // A global service does not wait, so it may already have a new volume on the machine of the same name.
+        return attempt(&volume.hostname, Duration::ZERO).or_else(|failure| {
+            volumes.context.cancel().check()?;
+            let command = volumes.command(&format!("restore {} --as NAME", volume.id));
+            eprintln!("warning: {}@{} is not restored: {}", volume.name, volume.hostname, failure.message);
+            eprintln!("hint: {command} restores it beside the present volumes");
+            Ok(Vec::new())
+        });
+    }
+    if let Some(Ok(started)) = preferred.map(|to| attempt(to, PREFERENCE_TIMEOUT)) {
+        return Ok(started);
+    }
+    attempt("", START_TIMEOUT)
+        .map_err(|failure| failure.within(&format!("could not restore {}", volume.name)))
 }
 
 /// What to do about the volumes of a restored store.

@@ -3,7 +3,6 @@
 
 use std::process::ExitCode;
 use std::slice;
-use std::time::Duration;
 
 use apply_core::file::Group;
 use apply_core::{Plan, Role, Step};
@@ -49,6 +48,10 @@ pub(super) fn perform(
                 .hint("the steps before it are done, and the same command continues")
                 .code(if failure.code == Failure::INTERRUPTED { failure.code } else { 1 }));
         }
+        let adds_machines = |step: &Step| matches!(step, Step::Create { .. } | Step::Label { .. });
+        if !plan.is_partial && adds_machines(step) && !plan.steps.get(index + 1).is_some_and(adds_machines) {
+            lost::restore_on_new_machines(run.context, run.cluster);
+        }
     }
     if !plan.is_partial {
         wait_for_voters(run, silent)?;
@@ -63,11 +66,7 @@ fn perform_one(run: &Run<'_>, step: &Step) -> Result<(), Failure> {
         Step::Create { names, .. } => create_machines(run, names),
         Step::Join { name, role } => join(run, name, *role),
         Step::SetRole { name, role } => set_role(run, name, *role),
-        Step::Label { name, labels } => {
-            set_on_node(run, name, "Labels", &json!(labels))?;
-            // The volume of a lost machine may have been waiting for a machine with these labels.
-            lost::restore_consented(context, run.cluster, Duration::ZERO)
-        }
+        Step::Label { name, labels } => set_on_node(run, name, "Labels", &json!(labels)),
         Step::Set { name, keys } => {
             set::run(context, &set_arguments(run, name, keys)?)?;
             digests::update(run, name, keys)

@@ -123,7 +123,17 @@ impl<'a> Request<'a> {
             return Ok(());
         };
         let has_others = self.gets_others || record.members.keys().any(|it| !self.machines.contains(it));
-        for (machine, id) in volumes.machines()?.into_iter().filter(|(it, _)| self.machines.contains(it)) {
+        let mut leaving = volumes.machines()?;
+        leaving.retain(|(machine, _)| self.machines.contains(machine));
+        // A machine that a recovery has expelled is no member, but its disk may have the only copy of a volume.
+        for machine in self.machines.iter().filter(|machine| !record.members.contains_key(*machine)) {
+            let Ok(former) = context.store.load(machine) else { continue };
+            let id = former.id.simple().to_string();
+            if listing.volumes.iter().any(|status| is_same_machine(&status.volume.machine, &id)) {
+                leaving.push((machine.clone(), id));
+            }
+        }
+        for (machine, id) in leaving {
             let destroys_disk = self.destroys_disk(context, &machine);
             let may_restore = self.action != Action::Leave;
             let terms = Terms { destroys_disk, has_others, is_forced: self.is_forced, may_restore };

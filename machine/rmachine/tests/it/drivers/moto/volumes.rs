@@ -44,6 +44,7 @@ fn data_survives_moves_removals_and_the_loss_of_everything() {
     a_lost_server_takes_two_commands(&cloud);
     a_rehearsal_leaves_the_original_alone(&cloud);
     everything_is_lost(&cloud);
+    a_named_volume_is_given_up(&cloud);
 }
 
 fn the_first_volumes(cloud: &Cloud) {
@@ -98,7 +99,7 @@ fn a_backup_undoes_a_mistake(cloud: &Cloud) {
     cloud.prints("rmachine cluster backups set prod", "volumes: off");
     cloud.prints("rmachine cluster backups set prod --volumes on", "volumes: on");
     cloud.ok("rmachine volume backup shop_pgdata; rmachine volume backup shop_uploads; rmachine volume ls");
-    let first = cloud.ok("rmachine volume backups shop_pgdata | tee /dev/stderr | awk 'END { print $1 }'");
+    let first = cloud.ok("rmachine volume backups shop_pgdata | awk 'END { print $1 }'");
     cloud.ok("rmachine status --cluster prod > status; cat status; grep '^shop_pgdata  *b .* ago' status");
     cloud.ok("rmachine ssh a sudo curl -s --unix-socket /run/fleet.sock http://fleet/metrics |
          grep '^rmachine_volume_last_backup_timestamp_seconds{volume=\"shop_pgdata\".* [1-9]'");
@@ -158,10 +159,14 @@ fn a_rehearsal_leaves_the_original_alone(cloud: &Cloud) {
 }
 
 fn everything_is_lost(cloud: &Cloud) {
-    // The volume's newest backup is younger than the store's.
+    // One volume, and another's newest backup, are younger than the store's backup.
     cloud.ok("rmachine kvctl put greeting hello; rmachine cluster backups now prod");
+    cloud.ok(&format!(
+        "sed -i 's|:/uploads|&, thumbs:/thumbs|; s/uploads: {{}}/&, thumbs: {{}}/' compose.yaml; {APPLY}"
+    ));
+    write(cloud, "shop_thumbs", "young");
     write(cloud, "shop_pgdata", "last");
-    cloud.ok("rmachine volume backup shop_pgdata");
+    cloud.ok("rmachine volume backup shop_pgdata; rmachine volume backup shop_thumbs");
     cloud.prints("rmachine cluster rm -f prod", "shop_pgdata (used by shop_db) is destroyed");
     cloud.ok("rm -r .rmachine; rmachine cluster backups keygen other.key");
     cloud.prints(&format!("! rmachine {}", RESTORE.replace("backup.key", "other.key")), "another key");
@@ -173,13 +178,21 @@ fn everything_is_lost(cloud: &Cloud) {
     cloud.prints(&format!("rmachine {RESTORE}"), "Cluster prod matches");
     service_reads(cloud, "rmachine", "last");
     assert_eq!(read(cloud, "rmachine", "shop_uploads"), "photo");
+    assert_eq!(read(cloud, "rmachine", "shop_thumbs"), "young");
     assert_eq!(cloud.ok("rmachine kvctl get greeting --print-value-only"), "hello");
 
     write(cloud, "shop_pgdata", "newer");
-    assert_eq!(cloud.ok(&format!("rmachine {RESTORE}")), "Cluster prod matches cluster.yaml.");
+    cloud.prints(&format!("rmachine {RESTORE}"), "earlier of b is only in the bucket");
     service_reads(cloud, "rmachine", "newer");
     cloud.ok("rmachine volume backup shop_pgdata");
     cloud.eventually("rmachine status --cluster prod");
+}
+
+fn a_named_volume_is_given_up(cloud: &Cloud) {
+    cloud.ok("rmachine volume move shop_pgdata c");
+    cloud.ok("rmachine cluster leave --destroy-volume shop_uploads --destroy-volume shop_thumbs@c c");
+    assert_eq!(cloud.ok("rmachine volume ls | awk 'NR > 1 { print $1, $2 }'"), "shop_pgdata a");
+    service_reads(cloud, "rmachine", "newer");
 }
 
 fn import_image(cloud: &Cloud, rmachine: &str, machines: &str) {
