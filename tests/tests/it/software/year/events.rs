@@ -55,7 +55,7 @@ pub(super) fn rotate_ca(site: &Machines, workload: &dyn Workload) -> Result<()> 
 pub(super) fn replace_machine(site: &Machines, workload: &dyn Workload) -> Result<()> {
     let node = NODES[2];
     site.cluster.pull_the_plug(node)?;
-    rmachine(site, &["rm", "-y", node])?;
+    rmachine(site, &["rm", "-y", "--destroy-volume", workload.global_volume(), node])?;
     rmachine(site, &create(workload, &[node]))?;
     workload.import_images(site, node)?;
     site.wait_until_ready()

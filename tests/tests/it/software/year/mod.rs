@@ -37,6 +37,9 @@ trait Workload {
 
     fn deploy(&self, site: &Machines) -> Result<()>;
 
+    /// The name of the volume that a global service keeps on each machine.
+    fn global_volume(&self) -> &'static str;
+
     /// Gives a new machine the images.
     fn import_images(&self, site: &Machines, node: &str) -> Result<()>;
 

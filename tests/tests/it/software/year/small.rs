@@ -31,6 +31,10 @@ impl Workload for Small {
         until_serving(site)
     }
 
+    fn global_volume(&self) -> &'static str {
+        "data"
+    }
+
     fn import_images(&self, site: &Machines, node: &str) -> Result<()> {
         site.sh(node, "docker import root.tar localhost:1/app").map(drop)
     }

@@ -23,6 +23,10 @@ impl Workload for Stacks {
         web::deploy(site)
     }
 
+    fn global_volume(&self) -> &'static str {
+        "db_data"
+    }
+
     fn import_images(&self, site: &Machines, node: &str) -> Result<()> {
         web::import_images(site, node)?;
         database::import_image(site, node)
