@@ -20,6 +20,7 @@ pub mod members;
 pub mod pass;
 pub mod quorum;
 pub mod roles;
+pub mod settings;
 #[cfg(test)]
 mod simulation;
 

@@ -3,7 +3,6 @@
 //! preserved.
 
 use std::net::Ipv4Addr;
-use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
@@ -30,11 +29,11 @@ pub(crate) async fn start_first_manager(settings: &Settings, machine: &Machine) 
         write(keys.path("crl.pem"), &authority.revocation_list(&[], 0, OffsetDateTime::now_utc())?)?;
     }
     if !services::has_store() {
-        let address = machine.peer.address.into();
-        let members = format!("{}=https://{}", machine.name, hosted::ports(address).peers);
-        hosted::settings::configure_store(&machine.name, address, &members)?;
-        let id = &machine.peer.id;
-        set("/etc/kv.env", &format!("ETCD_INITIAL_CLUSTER_STATE=new\nETCD_INITIAL_CLUSTER_TOKEN={id}"))?;
+        hosted::settings::configure_first_store(
+            &machine.name,
+            machine.peer.address.into(),
+            &machine.peer.id,
+        )?;
     }
     services::start_store().await?;
 
@@ -73,22 +72,8 @@ async fn managers_known_to(member: Ipv4Addr) -> Result<Vec<Ipv4Addr>> {
 }
 
 async fn start_fleet(machine: &Machine, stores: &[Ipv4Addr]) -> Result<()> {
-    let address = machine.peer.address;
-    let [ca, cert, key] =
-        ["ca.pem", "cert.pem", "key.pem"].map(|name| Keys::default().path(name).display().to_string());
-    let fleet = format!(
-        "etcd_cafile = {ca}\netcd_certfile = {cert}\netcd_keyfile = {key}\netcd_request_timeout = 5\n\
-         tls_ca_file = {ca}\ntls_cert_file = {cert}\ntls_key_file = {key}\n\
-         listen = [\"/run/fleet.sock\", \"0.0.0.0:{FLEET_PORT}\"]\npublic_ip = {address}"
-    );
-    let environment = format!(
-        "COREOS_PRIVATE_IPV4={address}\nCOREOS_PUBLIC_IPV4={address}\n\
-         ETCDCTL_API=3\nETCDCTL_CACERT={ca}\nETCDCTL_CERT={cert}\nETCDCTL_KEY={key}"
-    );
-    set("/etc/fleet/fleet.conf", &fleet)?;
-    set("/etc/environment", &environment)?;
     let stores: Vec<_> = stores.iter().map(|store| hosted::ports((*store).into()).clients).collect();
-    hosted::settings::set_endpoints(&stores)?;
+    hosted::settings::configure_fleet(machine.peer.address.into(), &stores)?;
 
     let failed = "could not start fleet.service";
     let mut command = tokio::process::Command::new("systemctl");
@@ -103,13 +88,4 @@ async fn start_fleet(machine: &Machine, stores: &[Ipv4Addr]) -> Result<()> {
 fn tls() -> Result<Tls> {
     let [ca, cert, key] = ["ca.pem", "cert.pem", "key.pem"].map(|name| Keys::default().path(name));
     Ok(Tls::from_files(&ca, Some(&cert), Some(&key))?)
-}
-
-/// Writes assignments to a file, replacing existing assignments to the same keys.
-fn set(file: &str, assignments: &str) -> Result<()> {
-    let key = |line: &str| line.split('=').next().unwrap_or_default().trim().to_owned();
-    let old = Path::new(file).exists().then(|| text_input::read(file)).transpose();
-    let old = old.with_context(|| format!("could not read {file}"))?.unwrap_or_default();
-    let kept = old.lines().filter(|old| !assignments.lines().any(|new| key(new) == key(old)));
-    write(file, &kept.chain(assignments.lines()).flat_map(|line| [line, "\n"]).collect::<String>())
 }

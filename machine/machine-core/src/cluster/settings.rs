@@ -1,8 +1,8 @@
 //! The files and units that make a machine a member of its cluster, as a part of an Ignition config.
 
-use std::fmt::Write as _;
 use std::net::Ipv4Addr;
 
+use cluster_core::settings;
 use machine_types::MachineName;
 use serde_json::{Value, json};
 
@@ -74,7 +74,7 @@ pub struct Authority<'a> {
 /// Returns the part of a machine's Ignition config that makes it a member.
 #[must_use]
 pub fn config(part: &Part<'_>) -> Value {
-    config_with(part, "etcd_request_timeout = 5")
+    config_with(part, settings::FLEET_TIMEOUTS)
 }
 
 /// Returns the member config with longer timeouts. Use it for a machine that often waits seconds for a CPU, so that the
@@ -86,17 +86,11 @@ pub fn slow_config(part: &Part<'_>) -> Value {
 
 /// Builds the member config. `timeouts` are lines of fleet.conf.
 fn config_with(part: &Part<'_>, timeouts: &str) -> Value {
-    let environment = format!(
-        "COREOS_PRIVATE_IPV4={0}\nCOREOS_PUBLIC_IPV4={0}\nETCDCTL_API=3\n\
-         ETCDCTL_ENDPOINTS={1}\nETCDCTL_CACERT=/var/lib/fleet/tls/ca.pem\n\
-         ETCDCTL_CERT=/var/lib/fleet/tls/cert.pem\nETCDCTL_KEY=/var/lib/fleet/tls/key.pem\n",
-        part.address,
-        servers(part).join(","),
-    );
+    let environment = text(&settings::environment(part.address.into(), &servers(part)));
     let mut files = vec![
         file("/var/lib/fleet/tls/ca.pem", 0o644, part.ca),
-        file("/etc/fleet/fleet.conf", 0o644, &fleet_conf(part, timeouts)),
-        file("/etc/environment", 0o644, &environment),
+        file(settings::FLEET_FILE, 0o644, &fleet_conf(part, timeouts)),
+        file(settings::ENVIRONMENT_FILE, 0o644, &environment),
     ];
     let mut units = vec![json!({ "name": "fleet.service", "enabled": true })];
     match part.proof {
@@ -112,7 +106,7 @@ fn config_with(part: &Part<'_>, timeouts: &str) -> Value {
         }
     }
     if let Some(bootstrap) = part.bootstrap {
-        files.push(file("/etc/kv.env", 0o644, &kv_environment(part, bootstrap)));
+        files.push(file(settings::STORE_FILE, 0o644, &kv_environment(part, bootstrap)));
         files.push(file(STORE_RULES_FILE, 0o644, STORE_RULES));
         units.push(json!({ "name": "kv.service", "enabled": true }));
     }
@@ -171,7 +165,7 @@ fn servers(part: &Part<'_>) -> Vec<String> {
     own.into_iter().chain(part.others.iter().map(|address| format!("https://{address}:2379"))).collect()
 }
 
-/// Returns kvd's settings as `ETCD_*` lines: TLS on every port, and a certificate required of every client.
+/// Returns kvd's settings as `ETCD_*` lines.
 fn kv_environment(part: &Part<'_>, bootstrap: &Bootstrap) -> String {
     let list = |members: &[(String, Ipv4Addr)]| {
         let urls: Vec<String> =
@@ -187,46 +181,27 @@ fn kv_environment(part: &Part<'_>, bootstrap: &Bootstrap) -> String {
             ("existing", format!("ETCD_INITIAL_CLUSTER={}", list(&all)))
         }
     };
-    let mut text = format!("{found}\nETCD_INITIAL_CLUSTER_STATE={state}\n");
-    let mut line = |name: &str, value: &dyn std::fmt::Display| {
-        writeln!(text, "ETCD_{name}={value}").expect("strings take everything");
-    };
-    line("NAME", part.name);
-    line("INITIAL_CLUSTER_TOKEN", &part.token);
-    line("LISTEN_PEER_URLS", &"https://0.0.0.0:2380");
-    line("LISTEN_CLIENT_URLS", &"https://0.0.0.0:2379");
-    line("INITIAL_ADVERTISE_PEER_URLS", &format!("https://{}:2380", part.address));
-    line("ADVERTISE_CLIENT_URLS", &format!("https://{}:2379", part.address));
-    line("HEARTBEAT_INTERVAL", &part.heartbeat_ms);
-    line("ELECTION_TIMEOUT", &(part.heartbeat_ms * 10).min(1500).max(part.heartbeat_ms * 5));
-    for side in ["", "PEER_"] {
-        line(&format!("{side}CERT_FILE"), &"/var/lib/fleet/tls/cert.pem");
-        line(&format!("{side}KEY_FILE"), &"/var/lib/fleet/tls/key.pem");
-        line(&format!("{side}TRUSTED_CA_FILE"), &"/var/lib/fleet/tls/ca.pem");
-        line(&format!("{side}CLIENT_CERT_AUTH"), &"true");
-    }
-    line("CLIENT_CERT_RULES_FILE", &STORE_RULES_FILE);
-    if part.authority.is_some() {
-        line("CLIENT_CRL_FILE", &"/var/lib/fleet/tls/crl.pem");
-        line("PEER_CRL_FILE", &"/var/lib/fleet/tls/crl.pem");
-    }
-    text
+    let mut lines = vec![
+        found,
+        format!("ETCD_INITIAL_CLUSTER_STATE={state}"),
+        format!("ETCD_NAME={}", part.name),
+        format!("ETCD_INITIAL_CLUSTER_TOKEN={}", part.token),
+        format!("ETCD_CLIENT_CERT_RULES_FILE={STORE_RULES_FILE}"),
+    ];
+    lines.extend(settings::store(part.address.into(), part.heartbeat_ms, part.authority.is_some()));
+    text(&lines)
 }
 
 fn fleet_conf(part: &Part<'_>, timeouts: &str) -> String {
-    let servers: Vec<String> = servers(part).iter().map(|url| format!("\"{url}\"")).collect();
     let pairs: Vec<&str> =
         part.metadata.iter().map(String::as_str).filter(|pair| pair.contains('=')).collect();
-    format!(
-        "etcd_servers = [{}]\netcd_cafile = /var/lib/fleet/tls/ca.pem\netcd_certfile = /var/lib/fleet/tls/cert.pem\n\
-         etcd_keyfile = /var/lib/fleet/tls/key.pem\ntls_ca_file = /var/lib/fleet/tls/ca.pem\n\
-         tls_cert_file = /var/lib/fleet/tls/cert.pem\ntls_key_file = /var/lib/fleet/tls/key.pem\n\
-         listen = [\"/run/fleet.sock\", \"0.0.0.0:49153\"]\npublic_ip = {}\n\
-         {timeouts}\nmetadata = {}\n",
-        servers.join(", "),
-        part.address,
-        pairs.join(","),
-    )
+    let mut lines = settings::fleet(part.address.into(), &servers(part), timeouts);
+    lines.push(format!("metadata = {}", pairs.join(",")));
+    text(&lines)
+}
+
+fn text(lines: &[String]) -> String {
+    lines.join("\n") + "\n"
 }
 
 #[cfg(test)]

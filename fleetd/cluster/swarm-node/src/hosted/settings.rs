@@ -4,14 +4,10 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::Path;
 
 use anyhow::{Context as _, Result};
+use cluster_core::settings::{self, ENVIRONMENT_FILE as ENVIRONMENT, FLEET_FILE as FLEET, STORE_FILE as KV};
 
-use super::keys::Keys;
 use crate::rules::{self, OF_A_CLUSTER};
 use crate::voters::url;
-
-const KV: &str = "/etc/kv.env";
-const FLEET: &str = "/etc/fleet/fleet.conf";
-const ENVIRONMENT: &str = "/etc/environment";
 
 /// Returns whether rmachine owns the settings. This is the case if rmachine configured this machine, and the machine
 /// does not run a member of some other store.
@@ -28,8 +24,19 @@ pub fn are_rmachines() -> bool {
 /// Writes the store's addresses to the settings, for `etcdctl` and for the next start of fleetd.
 pub fn set_endpoints(stores: &[SocketAddr]) -> Result<()> {
     let urls: Vec<String> = stores.iter().copied().map(url).collect();
-    edit(FLEET, &[], &[format!("etcd_servers = {urls:?}")])?;
-    edit(ENVIRONMENT, &[], &[format!("ETCDCTL_ENDPOINTS={}", urls.join(","))])
+    edit(FLEET, &[], &[settings::fleet_stores(&urls)])?;
+    edit(ENVIRONMENT, &[], &[settings::environment_stores(&urls)])
+}
+
+/// Configures fleetd on a machine that has found its cluster by itself.
+pub fn configure_fleet(address: IpAddr, stores: &[SocketAddr]) -> Result<()> {
+    let urls: Vec<String> = stores.iter().copied().map(url).collect();
+    if let Some(directory) = Path::new(FLEET).parent() {
+        std::fs::create_dir_all(directory)
+            .with_context(|| format!("could not create {}", directory.display()))?;
+    }
+    edit(FLEET, &[], &settings::fleet(address, &urls, settings::FLEET_TIMEOUTS))?;
+    edit(ENVIRONMENT, &[], &settings::environment(address, &urls))
 }
 
 /// The address at which other members reach this machine.
@@ -46,19 +53,11 @@ pub(super) fn set_address(address: Ipv4Addr) -> Result<()> {
 /// `COREOS_PUBLIC_IPV4` that units read.
 pub(super) fn replace_address(old: Ipv4Addr, new: Ipv4Addr) -> Result<()> {
     if Path::new(KV).exists() {
-        edit(KV, &[], &advertised(new.into()))?;
+        edit(KV, &[], &settings::advertised(new.into()))?;
     }
     let keys = ["COREOS_PRIVATE_IPV4", "COREOS_PUBLIC_IPV4"].into_iter();
     let stale = keys.filter(|key| value(ENVIRONMENT, key) == Some(old.to_string()));
     edit(ENVIRONMENT, &[], &stale.map(|key| format!("{key}={new}")).collect::<Vec<_>>())
-}
-
-fn advertised(address: IpAddr) -> [String; 2] {
-    let own = super::ports(address);
-    [
-        format!("ETCD_INITIAL_ADVERTISE_PEER_URLS={}", url(own.peers)),
-        format!("ETCD_ADVERTISE_CLIENT_URLS={}", url(own.clients)),
-    ]
 }
 
 fn value(file: &str, key: &str) -> Option<String> {
@@ -75,9 +74,23 @@ pub fn configure_store(name: &str, address: IpAddr, initial_cluster: &str) -> Re
         format!("ETCD_INITIAL_CLUSTER={initial_cluster}"),
         "ETCD_INITIAL_CLUSTER_STATE=existing".to_owned(),
     ];
-    let defaults = if Path::new(KV).exists() { Vec::new() } else { store_defaults(address) };
+    let defaults = if Path::new(KV).exists() {
+        Vec::new()
+    } else {
+        settings::store(address, settings::HEARTBEAT_MS, true)
+    };
     edit(KV, &["ETCD_DISCOVERY", "ETCD_INITIAL_SNAPSHOT"], &[&defaults[..], &entry].concat())?;
     rules::upgrade(Path::new("/etc"))
+}
+
+/// Lets kvd start as the only member of a new store.
+pub fn configure_first_store(name: &str, address: IpAddr, token: &str) -> Result<()> {
+    configure_store(name, address, &format!("{name}={}", url(super::ports(address).peers)))?;
+    edit(
+        KV,
+        &[],
+        &["ETCD_INITIAL_CLUSTER_STATE=new".to_owned(), format!("ETCD_INITIAL_CLUSTER_TOKEN={token}")],
+    )
 }
 
 /// Removes kvd's assignments to the variables in `dropped`, and writes `lines`.
@@ -89,27 +102,6 @@ pub(crate) fn edit_store(dropped: &[&str], lines: &[String]) -> Result<()> {
 #[must_use]
 pub fn initial_snapshot() -> Option<String> {
     value(KV, crate::restore::SNAPSHOT_VARIABLE)
-}
-
-/// Returns the store settings that rmachine gives a new manager.
-fn store_defaults(address: IpAddr) -> Vec<String> {
-    let any = super::ports([0; 4].into());
-    let mut lines = vec![
-        format!("ETCD_LISTEN_PEER_URLS={}", url(any.peers)),
-        format!("ETCD_LISTEN_CLIENT_URLS={}", url(any.clients)),
-        "ETCD_HEARTBEAT_INTERVAL=300".to_owned(),
-        "ETCD_ELECTION_TIMEOUT=1500".to_owned(),
-    ];
-    lines.extend(advertised(address));
-    for (side, list) in [("", "CLIENT_CRL"), ("PEER_", "CRL")] {
-        lines.push(format!("ETCD_{side}CLIENT_CERT_AUTH=true"));
-        for (key, file) in
-            [("CERT", "cert.pem"), ("KEY", "key.pem"), ("TRUSTED_CA", "ca.pem"), (list, "crl.pem")]
-        {
-            lines.push(format!("ETCD_{side}{key}_FILE={}", Keys::default().path(file).display()));
-        }
-    }
-    lines
 }
 
 /// Removes the assignments to the keys in `dropped`, and writes `lines`, replacing assignments to the same keys.
