@@ -47,9 +47,10 @@ pub(crate) async fn run(action: Action) -> Result<()> {
 }
 
 fn describe() -> Result<()> {
-    let mut testimony = Testimony::default();
-    testimony.users = access::saved_users().unwrap_or_default();
-    testimony.revocations = std::fs::read_to_string(Keys::default().path("crl.pem")).unwrap_or_default();
+    let testimony = Testimony::of(|file| match std::fs::read_to_string(Keys::default().path(file)) {
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),
+        text => text.map(Some),
+    });
     Ok(serde_json::to_writer(std::io::stdout(), &testimony)?)
 }
 

@@ -118,7 +118,7 @@ impl Access {
 }
 
 /// Returns the copy of the users on this machine's disk.
-pub(crate) fn saved_users() -> Result<Users> {
+fn saved_users() -> Result<Users> {
     load(&Keys::default().path(FILE))
 }
 

@@ -23,13 +23,22 @@ impl Manager {
     /// Logs in to a machine, and reads its testimony.
     pub(crate) fn query(machine: Machine) -> Result<Self, Failure> {
         let shell = ssh::shell(&machine)?;
-        let Ok(output) = shell.root(&format!("{PROGRAM} describe")) else {
-            return Ok(Self { testimony: older_images::describe(&shell)?, machine, has_older_image: true });
+        let name = &machine.record.name;
+        let output = shell.root(&format!("{PROGRAM} describe"));
+        let testimony: Testimony = match &output {
+            Ok(output) => serde_json::from_str(last_line(output))
+                .map_err(|error| Failure::because(format!("the answer of `{name}` is not valid"), &error))?,
+            Err(_) => older_images::describe(&shell),
         };
-        let testimony = serde_json::from_str(last_line(&output)).map_err(|error| {
-            Failure::because(format!("the answer of `{}` is not valid", machine.record.name), &error)
-        })?;
-        Ok(Self { machine, testimony, has_older_image: false })
+        for file in &testimony.damaged {
+            let cluster = machine.record.host_options.cluster.as_ref().map_or("CLUSTER", MachineName::as_str);
+            eprintln!(
+                "warning: /var/lib/fleet/tls/{} on `{name}` cannot be read, so what only that machine knew to be revoked \
+                 becomes valid again; afterwards, check `rmachine cluster user ls {cluster}` and `rmachine cluster cert ls {cluster}`",
+                file.escape_debug()
+            );
+        }
+        Ok(Self { machine, testimony, has_older_image: output.is_err() })
     }
 
     pub(crate) fn name(&self) -> &MachineName {
@@ -57,6 +66,6 @@ impl Manager {
 }
 
 /// Returns a command's answer without what login scripts have printed before it.
-pub(super) fn last_line(output: &str) -> &str {
+fn last_line(output: &str) -> &str {
     output.lines().next_back().unwrap_or_default()
 }

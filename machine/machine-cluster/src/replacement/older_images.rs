@@ -11,7 +11,7 @@ use machine_control::ssh;
 use machine_provision::{Shell, quote};
 use swarm_node::restore::{DIRECTORY, FORMER_VARIABLES, Request, SNAPSHOT_VARIABLE, Testimony, pending};
 
-use super::manager::{Manager, last_line};
+use super::manager::Manager;
 use crate::daemons::run_as_root;
 
 /// The command that prints a snapshot of the data on disk, in base64. A new member has neither an identity nor a log
@@ -22,12 +22,13 @@ pub(super) const EXPORT: &str = r#"PATH=/opt/rmachine/bin:$PATH; file=; copy=$(m
         file=$(sed -n s/^ETCD_INITIAL_SNAPSHOT=//p /etc/kv.env)
     test -n "$file" && base64 -w 0 $file; status=$?; rm -rf $copy; exit $status"#;
 
-pub(super) fn describe(shell: &Shell) -> Result<Testimony, Failure> {
-    let read = |file: &str| shell.root(&format!("cat /var/lib/fleet/tls/{file} 2> /dev/null || true"));
-    let mut testimony = Testimony::default();
-    testimony.users = serde_json::from_str(last_line(&read("users.json")?)).unwrap_or_default();
-    testimony.revocations = read("crl.pem")?;
-    Ok(testimony)
+pub(super) fn describe(shell: &Shell) -> Testimony {
+    // The word separates the file from what login scripts print.
+    Testimony::of(|file| {
+        let command =
+            format!("file=/var/lib/fleet/tls/{file}; test ! -e $file || {{ echo TESTIMONY; cat $file; }}");
+        shell.root(&command).map(|output| output.split_once("TESTIMONY").map(|(_, text)| text.to_owned()))
+    })
 }
 
 pub(super) fn replace(

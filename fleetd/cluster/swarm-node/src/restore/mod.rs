@@ -94,20 +94,49 @@ pub struct Testimony {
     pub users: Users,
     /// A manager's revocation lists, in PEM.
     pub revocations: String,
+    /// The names of the machine's files that could not be read, so that what they held is missing here.
+    pub damaged: Vec<String>,
 }
 
 impl Testimony {
-    /// Returns the serial numbers in the revocation lists. A list that cannot be read is skipped.
-    fn revoked_serials(&self) -> BTreeSet<String> {
-        let mut serials = BTreeSet::new();
-        for pem in x509_parser::pem::Pem::iter_from_buffer(self.revocations.as_bytes()).map_while(Result::ok)
-        {
-            if let Ok((_, list)) = x509_parser::parse_x509_crl(&pem.contents) {
-                serials.extend(list.iter_revoked_certificates().map(|it| hex::encode(it.raw_serial())));
-            }
+    /// The name of the file with the users, among a machine's keys.
+    pub const USERS: &str = "users.json";
+    /// The name of the file with the revocation lists.
+    pub const REVOCATIONS: &str = "crl.pem";
+
+    /// Builds a testimony from a machine's files. `read` returns a file's text, or `None` if there is no such file.
+    pub fn of<E>(read: impl Fn(&str) -> Result<Option<String>, E>) -> Self {
+        let mut testimony = Self::default();
+        match read(Self::USERS).map(|text| text.map(|text| serde_json::from_str(&text))) {
+            Ok(None) => {}
+            Ok(Some(Ok(users))) => testimony.users = users,
+            Ok(Some(Err(_))) | Err(_) => testimony.damaged.push(Self::USERS.to_owned()),
         }
-        serials
+        let revocations = read(Self::REVOCATIONS);
+        if !revocations.as_ref().is_ok_and(|text| text.as_deref().is_none_or(is_intact)) {
+            testimony.damaged.push(Self::REVOCATIONS.to_owned());
+        }
+        testimony.revocations = revocations.ok().flatten().unwrap_or_default();
+        testimony
     }
+
+    /// Returns the serial numbers in those revocation lists that can be read.
+    fn revoked_serials(&self) -> BTreeSet<String> {
+        lists(&self.revocations).flatten().flatten().collect()
+    }
+}
+
+/// Returns the serial numbers of each revocation list in `pem`, or `None` for a list that is damaged.
+fn lists(pem: &str) -> impl Iterator<Item = Option<Vec<String>>> {
+    pem.split_inclusive("-----END X509 CRL-----").filter(|text| !text.trim().is_empty()).map(|text| {
+        let (_, block) = x509_parser::pem::parse_x509_pem(text.as_bytes()).ok()?;
+        let (_, list) = x509_parser::parse_x509_crl(&block.contents).ok()?;
+        Some(list.iter_revoked_certificates().map(|it| hex::encode(it.raw_serial())).collect())
+    })
+}
+
+fn is_intact(pem: &str) -> bool {
+    !pem.trim().is_empty() && lists(pem).all(|list| list.is_some())
 }
 
 /// The value of [`keys::ORIGIN`]: the operation that started the present store.

@@ -246,3 +246,22 @@ fn only_the_declared_keys_of_a_snapshot_change() {
     assert_eq!(Admissions::of(&snapshot).unwrap(), stored);
     assert_eq!(snapshot.get_prefix("app").unwrap()[0].value, "then");
 }
+
+#[test]
+fn a_testimony_names_its_damaged_files_and_keeps_the_lists_that_are_intact() {
+    let list = authority("ca").revocation_list(&["7a".to_owned()], 1, OffsetDateTime::now_utc()).unwrap();
+    let of = |users: Option<&str>, lists: Option<&str>| {
+        Testimony::of(|file| {
+            Ok::<_, ()>(if file == Testimony::USERS { users } else { lists }.map(str::to_owned))
+        })
+    };
+    assert!(of(None, None).damaged.is_empty());
+    assert!(of(Some(&json!(Users::default()).to_string()), Some(&list.repeat(2))).damaged.is_empty());
+    assert_eq!(of(Some(""), Some("")).damaged, ["users.json", "crl.pem"]);
+    assert_eq!(Testimony::of(|_| Err(())).damaged, ["users.json", "crl.pem"]);
+    for lists in [format!("{list}{}", &list[..90]), list.replacen("\nM", "\n!", 1) + &list] {
+        let testimony = of(None, Some(&lists));
+        assert_eq!(testimony.damaged, ["crl.pem"]);
+        assert_eq!(Vec::from_iter(testimony.revoked_serials()), ["7a"]);
+    }
+}
