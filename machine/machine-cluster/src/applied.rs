@@ -17,6 +17,9 @@ pub const STACKS: &str = "/_rmachine/apply/stacks/";
 /// than the one that created the machine can read them.
 pub const MACHINES: &str = "/_rmachine/apply/machines/";
 
+/// The file in a machine's directory with the digests of the options with which `apply` created the machine.
+pub const DIGESTS_FILE: &str = "applied.json";
+
 /// A connection to a cluster's store.
 pub struct Applied {
     connection: Connection,

@@ -136,10 +136,14 @@ fn names(context: &Context) -> Result<Vec<MachineName>, Failure> {
     Ok(names)
 }
 
-/// Returns the names of the clusters that these machines belong to. A cluster whose record is damaged is left out,
+/// Returns the names of the clusters that list these machines. A cluster whose record is damaged is left out,
 /// and reporting the damage is left to the command.
 pub fn names_around(context: &Context, machines: &[MachineName]) -> Vec<MachineName> {
-    let has_one = |cluster: &Cluster| machines.iter().any(|name| cluster.members.contains_key(name));
+    let listing: Vec<_> = machines.iter().filter_map(|name| crate::roster::listing(context, name)).collect();
+    let has_one = |cluster: &Cluster| {
+        machines.iter().any(|name| cluster.members.contains_key(name))
+            || listing.iter().any(|(name, _)| *name == cluster.name)
+    };
     readable(context, |_| {}).into_iter().filter(has_one).map(|cluster| cluster.name).collect()
 }
 

@@ -1,8 +1,9 @@
-//! Tracks the machines that a recovery removed from a cluster. The user did not choose to remove them, so `cluster rm`
-//! still treats them as the cluster's machines.
+//! Tracks a cluster's former members: the machines that a recovery or an interrupted `rm` has taken out of it. Nobody
+//! chose to keep them, so `cluster rm` still treats them as the cluster's machines.
 //!
 //! Each such machine has an empty file in the cluster's `detached/`. The file is named by the machine's id, so a new
-//! machine of the same name is not affected.
+//! machine of the same name is not affected. For a routed cluster, the [`roster`](crate::roster) keeps these files in
+//! step with the store.
 
 use std::path::PathBuf;
 
@@ -10,8 +11,6 @@ use machine_control::context::Context;
 use machine_control::failure::Failure;
 use machine_types::MachineName;
 use uuid::Uuid;
-
-use crate::cluster;
 
 /// Records machines as detached, before they leave the cluster's record.
 pub(crate) fn add(context: &Context, cluster: &MachineName, ids: &[Uuid]) -> Result<(), Failure> {
@@ -31,11 +30,12 @@ pub fn machines(context: &Context, cluster: &MachineName) -> Result<Vec<MachineN
     Ok(names)
 }
 
-/// Returns the marker files with which clusters list this machine as detached.
-pub(crate) fn marks(context: &Context, id: Uuid) -> Result<Vec<PathBuf>, Failure> {
-    let paths =
-        cluster::all(context)?.into_iter().map(|it| directory(context, &it.name).join(id.to_string()));
-    Ok(paths.filter(|path| path.exists()).collect())
+pub(crate) fn has(context: &Context, cluster: &MachineName, id: Uuid) -> bool {
+    directory(context, cluster).join(id.to_string()).exists()
+}
+
+pub(crate) fn remove(context: &Context, cluster: &MachineName, id: Uuid) -> Result<(), Failure> {
+    crate::leave::remove_file(directory(context, cluster).join(id.to_string()))
 }
 
 fn directory(context: &Context, cluster: &MachineName) -> PathBuf {

@@ -8,6 +8,7 @@ use std::time::Duration;
 use fleet_join::MemberRole;
 use machine_control::context::Context;
 use machine_control::failure::Failure;
+use machine_control::joined::Membership;
 use machine_control::machine::{Machine, READY_LIMIT, locked};
 use machine_control::progress::Printer;
 use machine_core::cluster::{Cluster, Entry};
@@ -96,10 +97,12 @@ pub fn join_with(
         return add(context, cluster, &mut machine, None, terms.role, &printer, start);
     }
     // The engine of a machine that joined by itself is reached through fleetd, which a recovery has stopped.
-    if crate::joined::membership_of(context, name).is_none() {
+    if !machine.driver.has_own_engine() {
         start(context, &mut machine, &printer, READY_LIMIT)?;
     }
-    let address = choose_address(context, cluster, &machine, terms.address, is_node)?;
+    // Only its provider's driver knows the networks of a server that another workstation created.
+    let server = firewall::load(context, name)?;
+    let address = choose_address(context, cluster, &server, terms.address, is_node)?;
     add(context, cluster, &mut machine, Some(address), terms.role, &printer, start)
 }
 
@@ -211,7 +214,8 @@ fn add(
         if address.is_some() {
             daemons::stop(machine);
         }
-        if let Err(left) = deregister(context, cluster, name).and_then(|()| detach(context, name)) {
+        let undone = deregister(context, cluster, name).and_then(|()| detach(context, name));
+        if let Err(left) = undone.and_then(|it| roster::request_removal(context, cluster, it.record.id)) {
             eprintln!("warning: `{name}` is still a member of cluster `{cluster}`: {}", left.message);
         }
         failure.within(&format!("`{name}` did not join cluster `{cluster}`"))
@@ -272,6 +276,10 @@ fn become_member(
     let cluster = &plan.name;
     let role = plan.role(&machine.record.name);
     machine.record.host_options.cluster = Some(cluster.clone());
+    if let Some(mut member) = Membership::of(&machine.record) {
+        member.serves_store = role == MemberRole::Manager;
+        machine.record.driver = serde_json::json!(member);
+    }
     let needs_restart = attach(context, machine, attachment)? || machine.switch().is_some();
     firewall::join(context, machine, printer)?;
     let address = announce(context, plan, machine, printer)?;
@@ -288,13 +296,18 @@ fn become_member(
         }
         start(context, machine, printer, READY_LIMIT)?;
     }
-    if let Some(directory) = daemons::set_store_aside(machine)? {
+    // The backups of a new store must not push out those of an earlier one, and a worker deletes its backups.
+    let continues_backups = role == MemberRole::Manager && plan.entries[&machine.record.name] != Entry::Found;
+    let ca = machine_store::read(&context.store.cluster(cluster).join("ca.pem"))?;
+    let ca = String::from_utf8_lossy(&ca);
+    if let Some(directory) = daemons::set_store_aside(machine, continues_backups.then_some(&ca))? {
         printer.step(&format!(
             "its former store is kept in {directory}; delete that when you no longer need it"
         ));
     }
     configure(context, plan, machine, address)?;
     // List the machine before it runs, or other workstations would take it for one that joined by itself.
+    roster::request(context, machine, roster::Change::Entry)?;
     roster::sync(context, cluster);
     daemons::start(machine, role)?;
     match role {

@@ -7,7 +7,6 @@ use std::path::Path;
 use fleet_join::{Authority, CertificateRole, Holder, MemberRole, PkiError, SigningRequest};
 use machine_control::context::Context;
 use machine_control::failure::Failure;
-use machine_control::joined::Membership;
 use machine_control::keys::{read_pair, write_pair};
 use machine_control::machine::Machine;
 use machine_control::{certificate, engine, ssh};
@@ -128,7 +127,7 @@ pub(crate) fn member_names(machine: &Machine, address: Ipv4Addr) -> Vec<String> 
     // A machine that another workstation created may have another name here.
     let listed = roster::records::stored_entry(&machine.place.dir);
     let host_name = listed.map_or_else(|| machine.record.name.host_name(), |entry| entry.name.host_name());
-    let origin = Membership::of(&machine.record).and_then(|member| member.origin).unwrap_or_default();
+    let origin = machine.origin().unwrap_or_default();
     let own = [host_name.as_str(), "localhost", "127.0.0.1", "::1", &address.to_string()];
     let more = machine.record.host_options.auth_options.server_cert_sans.iter().chain(&origin.names);
     let more = more.filter(|name| !name.contains('*')).cloned();

@@ -1,21 +1,22 @@
 //! `rmachine cluster leave`: moves a machine's workloads to other members, after which the machine continues alone.
 
-use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::process::ExitCode;
+use std::time::Duration;
 
 use machine_control::confirm::Answer;
 use machine_control::context::Context;
 use machine_control::failure::Failure;
-use machine_control::joined::Membership;
 use machine_control::machine::Machine;
 use machine_driver::Attachment;
-use machine_types::MachineName;
-use machine_workstation::socket;
+use machine_types::{MachineName, State};
 
 use crate::keys::MEMBER;
-use crate::membership::{Departure, plan_departures};
-use crate::{cluster, daemons, detached, firewall, join, kubernetes, roles, roster};
+use crate::membership::plan_departures;
+use crate::roster::records;
+use crate::{cluster, daemons, firewall, join, joined, kubernetes, roles, roster};
+
+const STATE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Removes machines from their clusters. The machines keep running.
 pub fn leave(context: &Context, machines: &[MachineName], answer: Answer) -> Result<ExitCode, Failure> {
@@ -29,62 +30,83 @@ pub fn leave_after(
     answer: Answer,
     prepare: impl FnOnce() -> Result<(), Failure>,
 ) -> Result<ExitCode, Failure> {
-    let _turns = crate::turn::take_around(context, machines, "cluster leave")?;
-    let _keys = kubernetes::borrowed::keys_around(context, machines);
-    let mut marks = BTreeSet::new();
+    take_out(context, machines, answer, prepare)?;
     for name in machines {
+        let _lock = context.lock(name)?;
         let machine = Machine::load(context, name)?;
-        check_can_stay_alone(&machine)?;
-        let record = machine.record;
-        let own_marks = detached::marks(context, record.id)?;
-        if record.host_options.cluster.is_none() && own_marks.is_empty() {
-            return Err(Failure::new(format!("machine `{name}` is in no cluster")));
-        }
-        marks.extend(own_marks);
-    }
-    let departures = plan_departures(context, cluster::all(context)?, machines, answer)?;
-    prepare()?;
-    departures.iter().try_for_each(|it| it.drain(context, answer == Answer::Yes))?;
-    marks.into_iter().try_for_each(remove_file)?;
-    for departure in departures {
-        for name in departure.machines() {
-            roles::remember(context, departure.cluster(), &Machine::load(context, name)?)?;
-        }
-        for name in departure.machines() {
-            leave_one(context, &departure, name)?;
+        let Some(entry) = records::stored_entry(&machine.place.dir) else { continue };
+        if entry.is_disowned {
+            eprintln!(
+                "note: `{name}` keeps running, and only this workstation can log in to it, because a rotation has replaced \
+                 its creator's keys; its engine is reached over ssh until it joins again"
+            );
+        } else if records::delete_if_cached(context, &machine.record)? {
+            eprintln!(
+                "note: `{name}` keeps running, and only the workstation that created it lists it from now on"
+            );
         }
     }
     Ok(ExitCode::SUCCESS)
 }
 
-/// Fails if no workstation could manage the machine outside its cluster.
-fn check_can_stay_alone(machine: &Machine) -> Result<(), Failure> {
-    let name = &machine.record.name;
-    let Some(member) = Membership::of(&machine.record) else { return Ok(()) };
-    let is_disowned =
-        roster::records::stored_entry(&machine.place.dir).is_some_and(|entry| entry.is_disowned);
-    let reason = match member.origin {
-        None => "joined by itself",
-        Some(_) if is_disowned => "no longer accepts the keys of the workstation that created it",
-        Some(_) => return Ok(()),
-    };
-    Err(Failure::new(format!("`{name}` {reason}, and is reached only as a member of its cluster"))
-        .hint(format!("`rmachine rm {name}` removes it")))
-}
-
-fn leave_one(context: &Context, departure: &Departure, name: &MachineName) -> Result<(), Failure> {
-    let _lock = context.lock(name)?;
-    departure.depart(context, name)?;
-    let machine = detach(context, name)?;
-    daemons::stop(&machine);
-    if machine.is_created_elsewhere() {
-        socket::forget(context, name);
-        context.store.remove(name)?;
-        eprintln!(
-            "note: `{name}` keeps running, and only the workstation that created it lists it from now on"
-        );
+/// Removes machines from their clusters as [`leave_after`] does, but this workstation keeps the records of all of them.
+pub fn take_out(
+    context: &Context,
+    machines: &[MachineName],
+    answer: Answer,
+    prepare: impl FnOnce() -> Result<(), Failure>,
+) -> Result<(), Failure> {
+    let _turns = crate::turn::take_around(context, machines, "cluster leave")?;
+    let _keys = kubernetes::borrowed::keys_around(context, machines);
+    let mut clusters = Vec::new();
+    for name in machines {
+        let machine = Machine::load(context, name)?;
+        let cluster = roster::listing(context, name).map(|(cluster, _)| cluster);
+        let cluster = cluster.or(machine.record.host_options.cluster.clone());
+        clusters
+            .push((name, cluster.ok_or_else(|| Failure::new(format!("machine `{name}` is in no cluster")))?));
+        if joined::membership_of(context, name).is_some_and(|member| member.origin.is_none()) {
+            return Err(Failure::new(format!(
+                "`{name}` joined by itself, and is reached only as a member of its cluster"
+            ))
+            .hint(format!("`rmachine rm {name}` removes it")));
+        }
+    }
+    let departures = plan_departures(context, cluster::all(context)?, machines, answer)?;
+    prepare()?;
+    departures.iter().try_for_each(|it| it.drain(context, answer == Answer::Yes))?;
+    for departure in departures {
+        for name in departure.machines() {
+            roles::remember(context, departure.cluster(), &Machine::load(context, name)?)?;
+        }
+        for name in departure.machines() {
+            let _lock = context.lock(name)?;
+            departure.depart(context, name)?;
+            release(context, departure.cluster(), name, true)?;
+            clusters.retain(|(other, _)| *other != name);
+        }
+    }
+    // The rest are former members, which a recovery or an interrupted command has taken out of the store.
+    for (name, cluster) in clusters {
+        let _lock = context.lock(name)?;
+        let state = Machine::load(context, name)?.state(STATE_TIMEOUT);
+        release(context, &cluster, name, state.is_ok_and(|state| state == State::Running))?;
     }
     Ok(())
+}
+
+/// Finishes the departure of a machine that is no longer a member. The caller holds the machine's lock.
+fn release(
+    context: &Context,
+    cluster: &MachineName,
+    name: &MachineName,
+    may_run: bool,
+) -> Result<(), Failure> {
+    let machine = detach(context, name)?;
+    if may_run {
+        daemons::stop(&machine);
+    }
+    roster::request_removal(context, cluster, machine.record.id)
 }
 
 /// Strips a machine's configuration down to what it needs outside a cluster. The machine runs unchanged until its next

@@ -10,6 +10,7 @@ use std::net::Ipv4Addr;
 use std::time::Duration;
 
 use cluster_core::members;
+use cluster_core::settings::HEARTBEAT_MS;
 use fleet_join::MemberRole;
 use machine_control::context::Context;
 use machine_control::failure::Failure;
@@ -29,12 +30,9 @@ use serde_json::Value;
 use crate::kv::{Kv, eventually};
 use crate::liveness::{absence, is_there};
 use crate::plan::Plan;
+use crate::roster::Change;
 use crate::{cluster, daemons, health, keys};
 
-/// The kv heartbeat interval. It is longer than etcd's 100 ms for two reasons: an emulated machine sometimes stalls for
-/// more than 100 ms, and heartbeats cause most of such a machine's idle load. The election timeout is derived from this
-/// interval, so a longer interval also delays moving a lost machine's units elsewhere.
-const HEARTBEAT_MS: u32 = 300;
 /// The kv heartbeat interval for machines that compete for CPUs. With the normal interval, a slow member could miss the
 /// election timeout and be considered lost.
 ///
@@ -282,6 +280,7 @@ fn mark_complete(context: &Context, plan: &Plan, name: &MachineName) -> Result<(
     let mut cluster = cluster::load(context, &plan.name)?;
     let member = cluster.members.get_mut(name).ok_or_else(|| vanished(name, &plan.name))?;
     member.complete = true;
+    member.machine.map_or(Ok(()), |id| Change::Entry.request(context, &plan.name, id))?;
     cluster::save(context, &cluster)
 }
 

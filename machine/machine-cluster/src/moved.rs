@@ -37,6 +37,7 @@ pub fn certify(context: &Context, machine: &mut Machine) -> Result<(), Failure> 
         .step(&format!("giving it a certificate for its new address {address}"));
     machine.record.driver = machine.driver.data();
     context.store.save(&machine.record)?;
+    roster::request(context, machine, roster::Change::Entry)?;
     firewall::update_around(context, machine);
     // If no provider reports the address, the machine's own fleetd renews the member certificate.
     let renews_member = address::stored(machine).is_none();

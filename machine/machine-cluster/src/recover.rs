@@ -268,9 +268,9 @@ fn finish(context: &Context, name: &MachineName, note: &Note) -> Result<ExitCode
     let left = release(context, name, &note.machines)?;
     let managers = Vec::from_iter(Kv::of(context, name)?.statuses().into_keys());
     wait_for_fleet(context, name, &managers)?;
-    roster::sync(context, name);
     users::note(context, name, &format!("recover {}", note.arguments.trim_start_matches('-')));
     Command::Recover.set(context, name, None)?;
+    roster::sync(context, name);
     kubernetes::setup::await_restored(context, name);
     if note.has_credentials {
         eprintln!(

@@ -51,8 +51,7 @@ pub fn how_to_start(machine: &Machine) -> String {
     if address::stored(machine).is_none() || provider::is_shared(machine) {
         return start;
     }
-    let can_wake = Membership::of(&machine.record).and_then(|member| member.origin?.wake_mac).is_some();
-    let can_start = (can_wake || machine.kind.bare_metal().is_some()) && !address::is_displaced(machine);
+    let can_start = provider::is_computer(machine) && !address::is_displaced(machine);
     let start = if can_start { &start } else { "turn it on" };
     format!("{start}; if it runs at a new address: `rmachine relocate {name}=ADDRESS`")
 }

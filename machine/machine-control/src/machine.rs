@@ -12,7 +12,7 @@ use uuid::Uuid;
 use crate::background::{self, Shield};
 use crate::context::Context;
 use crate::failure::{self, Failure};
-use crate::joined::Membership;
+use crate::joined::{Membership, Origin};
 use crate::progress::Printer;
 use crate::{address, diagnosis, drivers};
 
@@ -60,7 +60,18 @@ impl Machine {
 
     /// Returns whether another workstation created the machine, which this one knows from its cluster's list.
     pub fn is_created_elsewhere(&self) -> bool {
-        Membership::of(&self.record).is_some_and(|member| member.origin.is_some())
+        self.origin().is_some()
+    }
+
+    /// Returns how the machine's creator reaches it, if that is another workstation.
+    pub fn origin(&self) -> Option<Origin> {
+        Membership::of(&self.record)?.origin
+    }
+
+    /// Returns whether rmachine installed the machine's daemons, on this workstation or on another. That is not so for a
+    /// machine that joined its cluster by itself, or for an engine that was added without a driver.
+    pub fn can_be_provisioned(&self) -> bool {
+        !self.driver.has_own_engine() || self.is_created_elsewhere()
     }
 
     /// Returns how other machines reach this machine, if it runs on this workstation.

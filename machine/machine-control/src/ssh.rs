@@ -170,7 +170,7 @@ pub fn shell(machine: &Machine) -> Result<Shell, Failure> {
     };
     if machine.driver.has_own_ssh() {
         let shell = connect(&target.user)?;
-        if Membership::of(&machine.record).is_none_or(|member| member.origin.is_some()) {
+        if machine.can_be_provisioned() {
             machine_provision::check_owner(&shell, &machine.place)?;
         }
         return Ok(shell);

@@ -15,6 +15,7 @@
 //! as opaque.
 
 mod archive;
+pub mod cards;
 mod copy;
 mod draft;
 mod error;

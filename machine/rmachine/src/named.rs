@@ -49,6 +49,12 @@ pub(crate) fn machines(matches: &ArgMatches) -> Vec<MachineName> {
     logins.filter_map(|login| login.rsplit('@').next()?.parse().ok()).collect()
 }
 
+/// Updates the records of all clusters' machines, with the network cards that they have reported. Returns the machines
+/// that are new, changed or gone.
+pub(crate) fn refresh(context: &Context) -> Vec<MachineName> {
+    joined::refresh_all(context, TIMEOUT)
+}
+
 pub(crate) fn look_up(context: &Context, names: &[MachineName]) {
     moved::find(context, names);
     // `use` and `env --swarm` may name a cluster.
@@ -60,7 +66,7 @@ pub(crate) fn look_up(context: &Context, names: &[MachineName]) {
         joined::membership_of(context, name).is_some() && !matches!(state(), Ok(State::Running))
     };
     if names.iter().any(is_unknown) || names.iter().any(is_away) {
-        for name in joined::refresh_all(context, TIMEOUT).iter().filter(|name| names.contains(name)) {
+        for name in refresh(context).iter().filter(|name| names.contains(name)) {
             if is_away(name) {
                 tracing::debug!(machine = %name, "the cluster lists a machine that does not answer");
             }

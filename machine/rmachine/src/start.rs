@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use machine_cluster::{cluster, firewall, keys, kubernetes, switch};
+use machine_cluster::{cluster, firewall, keys, kubernetes, roster, switch};
 use machine_control::context::Context;
 use machine_control::engine::wait_for_answer;
 use machine_control::failure::{self, Failure};
@@ -25,9 +25,14 @@ pub(crate) fn bring_up(
     refresh_settings(context, machine, observer)?;
     failure::warn(machine_cluster::member::remove_keys_from_boot_config(machine));
     ports::adopt_hypervisors();
+    let before = machine.record.driver.clone();
     machine.drive(context, observer, limit, |driver, session| driver.start(session))?;
     directories::ensure_all(context, machine, observer)?;
     machine.drive(context, observer, limit, |driver, session| driver.wait_ready(session))?;
+    if machine.record.is_complete() && machine.record.driver != before {
+        // A provider may have given it another address.
+        roster::request(context, machine, roster::Change::Entry)?;
+    }
     directories::report_missing(machine, observer);
     renew_client_copy(context, &machine.place.dir);
     if certificate::lacks_names(machine) {

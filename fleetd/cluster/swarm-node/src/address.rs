@@ -182,6 +182,12 @@ fn preferring(mut all: Vec<&Interface>, is_better: fn(&Interface) -> bool) -> Ve
     all
 }
 
+/// Returns the names of the interfaces through which other hosts may reach this one.
+pub(crate) fn external_interfaces() -> Vec<String> {
+    let all = interfaces().inspect_err(|error| tracing::warn!(%error, "no interfaces")).unwrap_or_default();
+    all.into_iter().filter(|it| it.external && it.address.is_ipv4()).map(|it| it.name).collect()
+}
+
 fn interfaces() -> Result<Vec<Interface>> {
     let convert = |it: nix::ifaddrs::InterfaceAddress| {
         if it.interface_name == floating_core::LABEL {

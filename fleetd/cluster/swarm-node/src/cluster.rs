@@ -7,7 +7,7 @@
 //! | `public/manager/M` | the manager's address | that manager | read |
 //! | `public/member/M` | the id of a hosted manager's member of the store | that manager | read |
 //! | `public/role/M` | the role that a node is to have | the leader | read |
-//! | `report/M` | [`TrustReport`] | M | write its own |
+//! | `report/M` | [`TrustReport`] and [`MachineReport`], in one object | M | write its own |
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -22,6 +22,7 @@ use serde::de::DeserializeOwned;
 use tokio::sync::watch;
 
 use crate::record::{Record, TrustReport};
+use crate::report::MachineReport;
 use crate::voters;
 
 pub(crate) const RECORD: &str = "/_rmachine/cluster/record";
@@ -151,9 +152,24 @@ impl Cluster {
         self.table(REPORTS).await
     }
 
-    /// Records which root certificates a machine trusts.
+    /// Returns what each machine has reported of itself.
+    pub async fn machine_reports(&self) -> Result<BTreeMap<String, MachineReport>> {
+        let mut reports = self.table(REPORTS).await?;
+        reports.values_mut().for_each(MachineReport::limit);
+        Ok(reports)
+    }
+
+    /// Records which root certificates this machine trusts, together with its [`MachineReport`]. They share one key,
+    /// because the stores of all releases let a worker write that key.
     pub async fn report(&self, machine: &str, report: &TrustReport) -> Result<()> {
-        self.put(REPORTS, machine, report).await
+        #[derive(Serialize)]
+        struct Both<'a> {
+            #[serde(flatten)]
+            trust: &'a TrustReport,
+            #[serde(flatten)]
+            machine: MachineReport,
+        }
+        self.put(REPORTS, machine, &Both { trust: report, machine: MachineReport::of_this_machine() }).await
     }
 
     /// Deletes all keys of a machine.

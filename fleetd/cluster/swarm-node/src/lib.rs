@@ -15,6 +15,7 @@ pub mod kvd;
 pub mod port;
 pub mod record;
 pub mod relocation;
+pub mod report;
 pub mod restore;
 pub mod rules;
 pub mod search;

@@ -44,8 +44,8 @@ impl DriverKind for MetalKind {
         Ok(Box::new(MetalDriver::new(computer, Some(plan))))
     }
 
-    fn load(&self, _machine: &MachineDir, data: Value) -> Result<Box<dyn Driver>, DriverError> {
-        Ok(Box::new(MetalDriver::new(Computer::load(data)?, None)))
+    fn load(&self, machine: &MachineDir, data: Value) -> Result<Box<dyn Driver>, DriverError> {
+        Ok(Box::new(MetalDriver::new(Computer::installed(machine, data)?, None)))
     }
 
     fn bare_metal(&self) -> Option<&dyn BareMetal> {
@@ -65,8 +65,13 @@ impl BareMetal for MetalKind {
 
     fn for_reinstallation(&self, machine: &MachineDir, data: &Value) -> Result<Value, DriverError> {
         let former_id = Some(machine.id.simple().to_string());
-        Ok(Computer { stage: Stage::Former, former_id, picked_key: None, ..Computer::load(data.clone())? }
-            .data())
+        Ok(Computer {
+            stage: Stage::Former,
+            former_id,
+            picked_key: None,
+            ..Computer::installed(machine, data.clone())?
+        }
+        .data())
     }
 }
 

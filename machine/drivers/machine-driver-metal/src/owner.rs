@@ -5,27 +5,16 @@ use std::collections::BTreeMap;
 use machine_core::cluster::Cluster;
 use machine_core::driver::{DriverError, MachineDir};
 use machine_pxe::Mac;
-use machine_store::Store;
+use machine_store::{Store, cards};
 use machine_types::MachineName;
 
-use crate::NAME;
-use crate::record::Computer;
-
-/// Returns the MAC addresses of all other machines: this driver's machines, and the members that `pxe serve` boots.
+/// Returns the MAC addresses of all other machines, and of the members that `pxe serve` boots.
 pub(crate) fn others(machine: &MachineDir) -> Result<BTreeMap<Mac, MachineName>, DriverError> {
     let failed = |error| DriverError::failed("could not list the machines").source(error);
-    let store = Store::at(&machine.store).map_err(failed)?;
-    let mut owners = BTreeMap::new();
-    // Skip a damaged record, so that it does not block every installation. Erasing that computer's disk still requires
-    // the user's consent.
-    for record in store.names().map_err(failed)?.iter().filter_map(|name| store.load(name).ok()) {
-        if record.driver_name == NAME
-            && record.name != machine.name
-            && let Ok(computer) = Computer::load(record.driver)
-        {
-            owners.extend(computer.macs().map(|mac| (mac, record.name.clone())));
-        }
-    }
+    let cards = Store::at(&machine.store).and_then(|store| cards::owners(&store)).map_err(failed)?;
+    let others = cards.into_iter().filter(|(_, name)| *name != machine.name);
+    let mut owners: BTreeMap<_, _> =
+        others.filter_map(|(card, name)| Some((card.parse().ok()?, name))).collect();
     for entry in std::fs::read_dir(machine.store.join("clusters")).into_iter().flatten().flatten() {
         let bytes = std::fs::read(entry.path().join("cluster.json")).unwrap_or_default();
         let Ok(cluster) = serde_json::from_slice::<Cluster>(&bytes) else { continue };

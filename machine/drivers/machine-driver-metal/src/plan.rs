@@ -51,6 +51,8 @@ impl Plan {
         {
             controller.is_on()?;
         }
+        // This workstation has now trusted the controller with the password, and becomes the machine's creator.
+        computer.is_from_cluster = false;
         if computer.stage == Stage::Former && self.options.disk.is_some() && computer.login(machine).is_ok() {
             return Err(DriverError::check(
                 "`--metal-disk` is for a computer whose system disk was replaced",

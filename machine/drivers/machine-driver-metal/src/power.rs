@@ -75,7 +75,8 @@ pub(crate) fn try_start(computer: &Computer, session: &Session<'_>) {
 }
 
 fn wake(computer: &Computer) -> Result<(), DriverError> {
-    computer.mac.zip(computer.address).map_or(Ok(()), |(mac, address)| wake::send(mac, address))
+    let Some(address) = computer.address else { return Ok(()) };
+    computer.macs().try_for_each(|mac| wake::send(mac, address))
 }
 
 /// Waits until `check` passes on the computer.

@@ -8,7 +8,7 @@ use machine_core::driver::{Cancel, DriverError, MachineDir, Session};
 use machine_driver::Arch;
 use machine_provision::Shell;
 use machine_pxe::Mac;
-use machine_store::Store;
+use machine_store::{Store, cards};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -19,6 +19,8 @@ use crate::{SSH_PORT, USER};
 /// The key of the controller's password in the machine's stored credentials.
 const PASSWORD: &str = "ControllerPassword";
 const PASSWORD_VARIABLE: &str = "METAL_CONTROLLER_PASSWORD";
+/// The variable that lists the controllers of other administrators' machines that may get the password.
+const TRUSTED_VARIABLE: &str = "METAL_CONTROLLERS";
 /// The default time for a boot. Servers test their memory and devices for several minutes.
 const BOOT_SECONDS: u32 = 900;
 
@@ -63,12 +65,27 @@ pub(crate) struct Computer {
     pub(crate) controller: Option<Address>,
     pub(crate) controller_fingerprint: Option<String>,
     pub(crate) boot_timeout: Option<u32>,
+    /// Whether this data came from a cluster's store, where a manager could have changed the controller's address.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_from_cluster: bool,
 }
 
 impl Computer {
     pub(crate) fn load(data: Value) -> Result<Self, DriverError> {
         serde_json::from_value(data)
             .map_err(|error| DriverError::failed("config.json does not describe a computer").source(error))
+    }
+
+    /// Loads an installed computer, with the cards that its machine has last reported.
+    pub(crate) fn installed(machine: &MachineDir, data: Value) -> Result<Self, DriverError> {
+        let cards = cards::of(&machine.dir, &data);
+        let mut computer = Self::load(data)?;
+        if computer.stage == Stage::Installed && !cards.is_empty() {
+            computer.cards = cards.iter().filter_map(|card| card.parse().ok()).collect();
+            computer.mac =
+                computer.mac.filter(|mac| computer.cards.contains(mac)).or(computer.cards.first().copied());
+        }
+        Ok(computer)
     }
 
     pub(crate) fn data(&self) -> Value {
@@ -140,6 +157,9 @@ impl Computer {
         timeout: Duration,
     ) -> Result<Option<Controller<'a>>, DriverError> {
         let Some(address) = &self.controller else { return Ok(None) };
+        if self.is_from_cluster {
+            self.check_trusted(address, &credentials::variable(TRUSTED_VARIABLE).unwrap_or_default())?;
+        }
         let password = password.map(str::to_owned).or_else(|| credentials::variable(PASSWORD_VARIABLE));
         let password = password.ok_or_else(|| {
             DriverError::check(format!("there is no password for {address}")).hint(format!(
@@ -150,6 +170,19 @@ impl Computer {
         Controller::new(address, password, fingerprint.map_err(DriverError::check)?, cancel, timeout)
             .map(Some)
     }
+
+    /// Fails unless the list `trusted` has the controller's address, and its fingerprint if there is one.
+    fn check_trusted(&self, address: &Address, trusted: &str) -> Result<(), DriverError> {
+        let needed: Vec<String> =
+            [address.to_string()].into_iter().chain(self.controller_fingerprint.clone()).collect();
+        if needed.iter().all(|item| trusted.split(',').any(|it| it.trim() == item)) {
+            return Ok(());
+        }
+        Err(DriverError::check(
+            "the cluster names a controller that this workstation does not trust with the password",
+        )
+        .hint(format!("if it is right, add {:?} to the list in {TRUSTED_VARIABLE}", needed.join(","))))
+    }
 }
 
 pub(crate) fn stored_password(machine: &MachineDir) -> Result<Option<String>, DriverError> {
@@ -158,4 +191,18 @@ pub(crate) fn stored_password(machine: &MachineDir) -> Result<Option<String>, Dr
 
 pub(crate) fn store_password(machine: &MachineDir, password: &str) -> Result<(), DriverError> {
     credentials::save(machine, &[(PASSWORD.to_owned(), password.into())].into_iter().collect())
+}
+
+#[test]
+fn the_cluster_does_not_choose_where_the_password_goes() {
+    let address = Address::try_from("redfish://ops@bmc1".to_owned()).unwrap();
+    let computer = Computer { controller_fingerprint: Some("AB".into()), ..Computer::default() };
+    for (trusted, is_trusted) in [
+        ("", false),
+        ("redfish://ops@bmc10,AB", false),
+        ("redfish://ops@bmc1", false),
+        ("ipmi://ops@bmc2, redfish://ops@bmc1,AB", true),
+    ] {
+        assert_eq!(computer.check_trusted(&address, trusted).is_ok(), is_trusted, "{trusted}");
+    }
 }

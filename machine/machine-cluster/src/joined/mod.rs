@@ -21,15 +21,16 @@ use machine_core::cluster::{Cluster, Member};
 use machine_pki::Certificate;
 use machine_store::{Draft, StoreError};
 use machine_types::{CONFIG_VERSION, HostOptions, MachineName, Progress, Record};
-use machine_workstation::socket;
-use plan::{Holder, Listed, Taken, record_id};
+pub(crate) use plan::record_id;
+use plan::{Holder, Listed, Taken};
 use serde_json::{Value, json};
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 use uuid::Uuid;
 
 use crate::kv::Kv;
-use crate::{cluster, membership, roster};
+use crate::roster::{self, Change};
+use crate::{cluster, membership};
 
 /// How long a refresh waits for a cluster's lock. A busy cluster is left to the next refresh.
 const LOCK_TIMEOUT: Duration = Duration::from_millis(500);
@@ -98,14 +99,16 @@ pub fn pin_managers(context: &Context, name: &MachineName) {
 
 /// Removes a member that booted from the network, even if its cluster does not answer.
 pub fn remove(context: &Context, cluster: &MachineName, name: &MachineName) -> Result<(), Failure> {
+    let id = cluster::load(context, cluster)?.members.get(name).and_then(|member| member.machine);
     if let Err(failure) = membership::deregister(context, cluster, name) {
         eprintln!("warning: the certificate of `{name}` is not revoked: {}", failure.message);
         membership::forget_silently(context, cluster, name)?;
     }
-    if membership_of(context, name).is_some_and(|member| member.cluster == *cluster) {
-        let _lock = context.lock(name)?;
-        socket::forget(context, name);
-        context.store.remove(name)?;
+    let Some(id) = id else { return Ok(()) };
+    let _lock = context.lock(name)?;
+    roster::request_removal(context, cluster, id)?;
+    if let Some(record) = context.store.load(name).ok().filter(|record| record.id == id) {
+        roster::records::delete_if_cached(context, &record)?;
     }
     Ok(())
 }
@@ -225,8 +228,9 @@ fn apply(context: &Context, before: Cluster, listed: &[Listed]) -> Result<Vec<Ma
             continue;
         } else {
             create(context, &name, &member, next.members[&name].mac.is_some())?;
-            taken.push(Taken { name: name.clone(), holder: Holder::Joined(member) });
+            taken.push(Taken { name: name.clone(), holder: Holder::Joined(member.into()) });
         }
+        Change::Entry.request(context, &record.name, record_id(&listed.id))?;
         record = next;
         changed.push(name);
     }
@@ -265,7 +269,7 @@ pub(crate) fn name_for(
 
 fn taken_names(context: &Context, own: &MachineName) -> Result<Vec<Taken>, Failure> {
     let holder = |record: Record| match Membership::of(&record) {
-        Some(member) => Holder::Joined(member),
+        Some(member) => Holder::Joined(member.into()),
         None => {
             let address = record.driver["IPAddress"].as_str().and_then(|address| address.parse().ok());
             Holder::Created { id: record.id, address }

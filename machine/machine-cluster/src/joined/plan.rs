@@ -35,7 +35,7 @@ pub(super) struct Taken {
 
 #[derive(Debug)]
 pub(super) enum Holder {
-    Joined(Membership),
+    Joined(Box<Membership>),
     Created {
         id: Uuid,
         address: Option<Ipv4Addr>,
@@ -110,7 +110,7 @@ pub(super) fn place(
 }
 
 /// Returns the member's id if it is a UUID in the machines' format, or else a UUID derived from that id.
-pub(super) fn record_id(id: &str) -> Uuid {
+pub(crate) fn record_id(id: &str) -> Uuid {
     let parsed = Uuid::try_parse(id).ok().filter(|uuid| uuid.simple().to_string() == id);
     parsed.unwrap_or_else(|| Uuid::from_slice(&Sha256::digest(id)[..16]).expect("a UUID has 16 bytes"))
 }
@@ -201,7 +201,7 @@ mod tests {
     fn a_member_keeps_its_name_when_its_address_and_role_change() {
         let (mut cluster, mut taken) = store();
         let (first, membership) = place(&mut cluster, &taken, &worker("web")).unwrap();
-        taken.push(Taken { name: first.clone(), holder: Holder::Joined(membership) });
+        taken.push(Taken { name: first.clone(), holder: Holder::Joined(membership.into()) });
         let address = Ipv4Addr::new(192, 0, 2, 77);
         let moved = Listed { address, is_manager: true, ..worker("other") };
         let (second, membership) = place(&mut cluster, &taken, &moved).unwrap();

@@ -105,6 +105,7 @@ pub(crate) fn make_way(
     }
     for machine in cluster::all_machines(context, name)? {
         remove_file(&machine.place.dir.join(files::KUBERNETES))?;
+        crate::roster::request(context, &machine, crate::roster::Change::Entry)?;
         let Err(failure) = run_as_root(&machine, REMOVE) else { continue };
         let node = &machine.record.name;
         if managers.contains(node) {

@@ -263,6 +263,7 @@ pub(crate) fn await_restored(context: &Context, name: &MachineName) {
 fn open_ports(context: &Context, name: &MachineName) -> Result<(), Failure> {
     for machine in control_plane(context, name)? {
         machine_store::write_atomic(&machine.place.dir.join(files::KUBERNETES), b"", 0o600)?;
+        crate::roster::request(context, &machine, crate::roster::Change::Entry)?;
         let lacks_forward = |machine: &Machine| {
             machine.kind.hypervisor().is_some()
                 && machine.driver.forwards().iter().all(|it| it.guest_port != API_PORT)

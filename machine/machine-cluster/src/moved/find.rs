@@ -16,6 +16,7 @@ use swarm_node::search::{self, Hint};
 
 use super::identity::{self, Holder, id_of};
 use crate::cluster;
+use crate::roster::{self, Change};
 
 /// The maximum number of hosts that are checked when several claim to be the same machine.
 const MAX_CANDIDATES: usize = 8;
@@ -120,6 +121,7 @@ pub(super) fn store_address(context: &Context, name: &MachineName, new: Ipv4Addr
     // not repeated.
     change_member(context, &machine, |recorded| if Some(recorded) == old { new } else { recorded })?;
     address::store(context, &machine, new)?;
+    roster::request(context, &machine, Change::Entry)?;
     if old != Some(new) {
         eprintln!("note: `{name}` has moved to {new}");
     }
@@ -168,6 +170,7 @@ pub(super) fn change_member(
         return Ok(());
     }
     let _lock = cluster::lock(context, name)?;
+    Change::Entry.request(context, name, machine.record.id)?;
     changed()?.map_or(Ok(()), |record| cluster::save(context, &record))
 }
 

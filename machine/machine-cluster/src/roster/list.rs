@@ -1,14 +1,15 @@
-//! Defines a cluster's machine list, and merges a workstation's changes into the list. Both the store and the local
-//! cache hold a copy.
+//! Defines a cluster's list of machines, and decides how it changes. The store holds the list. A workstation's copy only
+//! tells that workstation what it has seen; no entry is ever taken from the copy.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use machine_control::joined::Origin;
 use machine_core::cluster::Member;
 use machine_types::MachineName;
 use serde::{Deserialize, Serialize};
-use swarm_node::restore::keys::CARRIED_OVER;
 use uuid::Uuid;
+
+use super::changes::{Change, Changes};
 
 pub(super) const FORMAT: u32 = 1;
 
@@ -17,12 +18,15 @@ pub(super) type Entries = BTreeMap<Uuid, Entry>;
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct List {
     pub(super) format: u32,
-    /// The number of changes to `machines` so far.
+    /// A number that grows with every change. Release 0.5.0 replaces a list whose number is lower than its copy's.
     pub(super) serial: u64,
-    /// The id of the store that the list was written to. If the list is found in a store with another id, it was
-    /// restored from a backup, unless the id is [`CARRIED_OVER`].
+    /// The id of the store that the list was written to.
     pub(super) store_id: u64,
     pub(super) machines: Entries,
+    /// The machines that are no longer members, but that no administrator has deleted or released: the managers that a
+    /// recovery left behind, and the machines of an interrupted `rm`.
+    #[serde(default, skip_serializing_if = "Entries::is_empty")]
+    pub(super) former: Entries,
 }
 
 /// The information that other workstations need about a machine. Workers can read it, so it contains no secrets.
@@ -45,49 +49,61 @@ pub(crate) struct Entry {
     pub(super) files: BTreeMap<String, String>,
 }
 
-/// What a workstation remembers of its last exchange with the store.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub(super) struct Cache {
-    pub(super) list: List,
-    /// The workstation's own records as they were at the last sync. A sync publishes only what has changed since then,
-    /// so that a workstation with stale records does not undo another workstation's changes.
-    pub(super) local: Entries,
-}
-
 impl List {
-    /// Chooses between the stored list and the cached list. The stored list wins, unless a restore has rolled it back
-    /// or replaced it with another cluster's list.
-    pub(super) fn newest(stored: Option<&Self>, cached: Option<&Self>, store_id: u64) -> Self {
-        let is_of_a_backup = |list: &Self| ![store_id, CARRIED_OVER].contains(&list.store_id);
-        let newest = match (stored, cached) {
-            (Some(stored), Some(cached)) if is_of_a_backup(stored) || stored.serial < cached.serial => {
-                Some(cached)
-            }
-            _ => stored.or(cached),
-        };
-        Self { format: FORMAT, store_id, ..newest.cloned().unwrap_or_default() }
+    pub(super) fn has(&self, id: &Uuid) -> bool {
+        self.machines.contains_key(id) || self.former.contains_key(id)
     }
 
-    /// Applies what has changed on this workstation from `before` to `now`.
-    pub(super) fn apply(&mut self, before: &Entries, now: &Entries) {
-        let former = self.machines.clone();
-        self.machines.retain(|id, _| now.contains_key(id) || !before.contains_key(id));
-        for (id, entry) in now.iter().filter(|(id, entry)| before.get(id) != Some(entry)) {
-            let is_new_here = !before.contains_key(id);
-            match self.machines.get_mut(id) {
-                None if is_new_here => drop(self.machines.insert(*id, entry.clone())),
-                // Until the workstation that created a machine lists it, other workstations assume that the machine
-                // joined by itself. The creator's entry replaces theirs.
-                Some(listed) if listed.origin.is_none() && entry.origin.is_some() => *listed = entry.clone(),
-                Some(listed) if !is_new_here && listed.origin.is_some() == entry.origin.is_some() => {
-                    // Keep the listed name. The local name may differ, if the listed name was already taken on this
-                    // workstation.
+    /// Moves the machines that the fleet has `removed` to `former`, and those that it has readmitted back. A machine that
+    /// joined by itself is dropped, since there is no server to delete. A machine that boots from the network stays,
+    /// because it is invited again under the same id.
+    pub(super) fn follow_fleet(&mut self, removed: &BTreeSet<Uuid>) {
+        self.machines.append(&mut self.former);
+        let leaving = self.machines.extract_if(.., |id, it| removed.contains(id) && it.member.mac.is_none());
+        self.former = leaving.filter(|(_, entry)| entry.origin.is_some()).collect();
+    }
+
+    /// Makes the `changes` that commands on this workstation have requested. `members` describes its records.
+    pub(super) fn change(&mut self, changes: &Changes, members: &Entries) {
+        for (id, change) in changes {
+            match (change, self.machines.get_mut(id), members.get(id)) {
+                (Change::Removal, ..) => {
+                    self.machines.remove(id);
+                    self.former.remove(id);
+                }
+                (Change::Entry, Some(listed), Some(entry)) if entry.may_replace(listed) => {
+                    // The local name may differ, if the listed name was already taken on this workstation.
                     *listed = Entry { name: listed.name.clone(), ..entry.clone() };
                 }
-                None | Some(_) => {}
+                _ => {}
             }
         }
-        self.serial += u64::from(self.machines != former);
+    }
+
+    /// Adds the `members` that the list lacks, unless they have `left`: new machines, all machines of a cluster that
+    /// has no list yet, and those that a recovered store has missed.
+    pub(super) fn add_missing(&mut self, members: &Entries, left: &BTreeSet<Uuid>) {
+        for (id, entry) in members.iter().filter(|(id, _)| !left.contains(id)) {
+            let listed = self.machines.entry(*id).or_insert_with(|| entry.clone());
+            // Until its creator lists a machine, other workstations assume that it joined by itself.
+            if listed.origin.is_none() && entry.origin.is_some() {
+                *listed = entry.clone();
+            }
+        }
+    }
+
+    /// Returns whether a member in this workstation's record has left the cluster. `seen` is the workstation's copy of
+    /// the list. That the list lacks a machine which the copy has proves nothing if the store was replaced in between.
+    pub(super) fn has_left(&self, id: &Uuid, member: &Member, seen: &Self, removed: &BTreeSet<Uuid>) -> bool {
+        let was_listed = seen.store_id == self.store_id && seen.machines.contains_key(id);
+        !self.machines.contains_key(id) && (was_listed || removed.contains(id) && member.mac.is_none())
+    }
+}
+
+impl Entry {
+    /// Returns false if this entry comes from a workstation that lacks something which `listed` knows.
+    fn may_replace(&self, listed: &Self) -> bool {
+        self.origin.is_some() == listed.origin.is_some() && (self.is_disowned || !listed.is_disowned)
     }
 }
 
@@ -95,12 +111,20 @@ impl List {
 mod tests {
     use super::*;
 
+    fn id(letter: u8) -> Uuid {
+        Uuid::from_u128(letter.to_ascii_lowercase().into())
+    }
+
+    fn ids(letters: &str) -> BTreeSet<Uuid> {
+        letters.bytes().map(id).collect()
+    }
+
     /// Builds entries from words such as `a1`, in which the letter names the machine and the digit selects its address.
     /// A capital letter marks a machine that joined by itself.
     fn entries(text: &str) -> Entries {
         let entry = |word: &str| {
             let [letter, digit] = word.as_bytes().try_into().unwrap();
-            let id = Uuid::from_u128(u8::to_ascii_lowercase(&letter).into());
+            let id = id(letter);
             let address = [192, 0, 2, digit].into();
             let entry = Entry {
                 name: word[..1].parse().unwrap(),
@@ -124,40 +148,52 @@ mod tests {
         text.split_whitespace().map(entry).collect()
     }
 
-    fn list(serial: u64, store_id: u64, machines: &str) -> List {
-        List { format: FORMAT, serial, store_id, machines: entries(machines) }
+    fn list(machines: &str, former: &str) -> List {
+        List { store_id: 7, machines: entries(machines), former: entries(former), ..List::default() }
     }
 
     #[test]
-    fn a_workstation_changes_only_what_has_changed_there() {
-        for (case, listed, before, now, expected) in [
-            ("migration", "", "", "a1 b2", "a1 b2"),
-            ("a stale workstation", "a5 c3", "a1 b2", "a1 b2", "a5 c3"),
-            ("a stale copy without a cache", "a5", "", "a1", "a5"),
-            ("two additions", "a1 b2", "a1", "a1 c3", "a1 b2 c3"),
-            ("a removal beside an addition", "a1 b2 c3", "a1 b2", "a1", "a1 c3"),
-            ("a move", "a1", "a1", "a2", "a2"),
-            ("the move of a removed machine", "a1", "a1 b2", "a1 b3", "a1"),
-            ("the creator comes second", "A1", "", "a1", "a1"),
-            ("the creator came first", "a1", "A1", "A2", "a1"),
+    fn only_a_requested_change_replaces_or_removes_an_entry() {
+        for (case, listed, members, change, expected) in [
+            ("a cluster without a list", "", "a1 b2", None, "a1 b2"),
+            ("a stale workstation", "a5 c3", "a1", None, "a5 c3"),
+            ("two additions", "a1 b2", "a1 c3", None, "a1 b2 c3"),
+            ("a removal", "a1 b2", "b2", Some(Change::Removal), "b2"),
+            ("a move", "a1 b2", "a2 b9", Some(Change::Entry), "a2 b2"),
+            ("the creator comes second", "A1", "a1", None, "a1"),
+            ("the creator came first", "a1", "A2", Some(Change::Entry), "a1"),
         ] {
-            let mut changed = list(1, 7, listed);
-            changed.apply(&entries(before), &entries(now));
-            assert_eq!(changed, list(1 + u64::from(listed != expected), 7, expected), "{case}");
+            let mut changed = list(listed, "");
+            changed.change(&change.map(|change| (id(b'a'), change)).into_iter().collect(), &entries(members));
+            changed.add_missing(&entries(members), &BTreeSet::new());
+            assert_eq!(changed, list(expected, ""), "{case}");
         }
     }
 
     #[test]
-    fn a_restore_does_not_set_the_list_back() {
-        let cached = list(5, 7, "a1 c3");
-        let older = list(2, 7, "a1 b2");
-        let of_another_cluster = list(90, 3, "x1");
-        let from_a_stale_cache = List::newest(Some(&older), Some(&list(3, 7, "a1")), 8);
-        for restored in [None, Some(&older), Some(&of_another_cluster), Some(&from_a_stale_cache)] {
-            assert_eq!(List::newest(restored, Some(&cached), 8), list(5, 8, "a1 c3"));
-        }
-        let later = list(6, 8, "c3");
-        assert_eq!(List::newest(Some(&list(6, CARRIED_OVER, "c3")), Some(&cached), 8), later);
-        assert_eq!(List::newest(Some(&later), Some(&cached), 8), later);
+    fn a_creator_whose_keys_were_replaced_cannot_list_them_again() {
+        let mut listed = list("a1", "");
+        listed.machines.get_mut(&id(b'a')).unwrap().is_disowned = true;
+        let before = listed.clone();
+        listed.change(&[(id(b'a'), Change::Entry)].into(), &entries("a2"));
+        assert_eq!(listed, before);
+    }
+
+    #[test]
+    fn a_removed_machine_stays_known_until_it_is_deleted_or_returns() {
+        let mut listed = list("a1 b2 C3", "d4");
+        listed.follow_fleet(&ids("bc"));
+        assert_eq!(listed, list("a1 d4", "b2"));
+        listed.change(&[(id(b'b'), Change::Removal)].into(), &Entries::new());
+        assert_eq!(listed, list("a1 d4", ""));
+    }
+
+    #[test]
+    fn a_machine_that_a_replaced_store_lacks_has_left_only_if_the_fleet_says_so() {
+        let member = &entries("b2")[&id(b'b')].member;
+        let has_left = |seen: &List, removed| list("a1", "").has_left(&id(b'b'), member, seen, &ids(removed));
+        let of_former_store = List { store_id: 6, ..list("a1 b2", "") };
+        assert!(has_left(&list("a1 b2", ""), "") && has_left(&of_former_store, "b"));
+        assert!(!has_left(&list("a1", ""), "") && !has_left(&of_former_store, ""));
     }
 }

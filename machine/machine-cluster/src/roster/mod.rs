@@ -1,29 +1,36 @@
 //! The list of a routed cluster's machines, which its store holds for all workstations.
 //!
-//! Commands work on the records in the storage path, and so need no quorum. A *sync* publishes the changes to those
-//! records since the previous sync (`list`), and then updates the records to match the store (`records`). The first
-//! sync of a cluster that has no list publishes all records. A cluster on a switch exists on one workstation only, and
+//! Commands work on the records in the storage path, and so need no quorum. A *sync* makes the `changes` that commands
+//! have requested, adds the members that the `list` lacks, and then updates the `records` to match the store. For an
+//! administrator, it also copies each machine's `details`. A cluster on a switch exists on one workstation only, and
 //! has no list.
 
+mod changes;
+mod details;
 mod list;
 pub(crate) mod records;
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
+pub use changes::Change;
+use details::Details;
 use kv_client::{Txn, compare, op};
-use list::{Cache, Entries, FORMAT, List};
+use list::{FORMAT, List};
 use machine_control::context::Context;
 use machine_control::failure::Failure;
-use machine_control::joined::Membership;
 use machine_control::machine::Machine;
+use machine_core::cluster::Cluster;
 use machine_core::ports::KV_PORT;
 use machine_types::MachineName;
-use machine_workstation::socket;
+pub use records::take_over;
 use serde_json::{Value, json};
-use swarm_node::restore::keys::MACHINE_LIST as KEY;
+use swarm_node::restore::keys::{self as store_keys, CARRIED_OVER, MACHINE_LIST as KEY};
+use uuid::Uuid;
 
 use crate::connection::{self, Connection};
-use crate::{cluster, keys, kv};
+use crate::unfinished::{Command, Note};
+use crate::{cluster, detached, joined, keys, kv};
 
 /// The key prefix that maps each machine id to the account in which fleetd authorises the administrators' ssh keys.
 const SSH_ACCOUNTS: &str = "/_rmachine/cluster/public/ssh-account/";
@@ -80,27 +87,54 @@ pub(crate) fn adopt(context: &Context, name: &MachineName, host: &str) -> Result
     let store = Connection::to(&endpoints, &kv::tls(&context.store.cluster(name))?, connection::TIMEOUT)?;
     let _lock = cluster::lock(context, name)?;
     let Some(list) = read(&store)?.0 else { return Ok(()) };
-    // Records from an earlier login may belong to another cluster. Cache them as already synced, so that they are not
-    // published.
-    let local = records::describe_all(context, &cluster::load(context, name)?, &Entries::new());
-    save_cache(context, name, &Cache { list, local })?;
+    // Records from an earlier login may belong to another cluster, and must not be added to this one.
+    let mut record = cluster::load(context, name)?;
+    let ids: Vec<Uuid> = record.members.values().filter_map(|member| member.machine).collect();
+    for id in ids.into_iter().filter(|id| !list.has(id)) {
+        records::forget(context, &mut record, id, false)?;
+    }
     exchange(context, name, &store).map(drop)
+}
+
+/// Requests a change to what the cluster's store has of a member. The next sync makes it. The caller does not hold the
+/// cluster's lock.
+pub fn request(context: &Context, machine: &Machine, change: Change) -> Result<(), Failure> {
+    let cluster = machine.record.host_options.cluster.as_ref();
+    let Some(name) = cluster.filter(|name| is_shared(context, name)) else { return Ok(()) };
+    let _lock = cluster::lock(context, name)?;
+    change.request(context, name, machine.record.id)
+}
+
+/// Requests that a cluster forget a machine, which has been deleted or belongs to one workstation from now on. The
+/// caller does not hold the cluster's lock.
+pub fn request_removal(context: &Context, name: &MachineName, id: Uuid) -> Result<(), Failure> {
+    let _lock = cluster::lock(context, name)?;
+    Change::Removal.request(context, name, id)?;
+    detached::remove(context, name, id)
+}
+
+/// Returns the cluster that lists a machine as a member or as a former member, and the machine's id.
+pub fn listing(context: &Context, machine: &MachineName) -> Option<(MachineName, Uuid)> {
+    let own = context.store.load(machine).ok().map(|record| record.id);
+    cluster::readable(context, |_| {}).into_iter().find_map(|record| {
+        let is_former =
+            |id: &Uuid| detached::has(context, &record.name, *id) || copy(context, &record.name).has(id);
+        let id = record.members.get(machine).and_then(|member| member.machine).or(own.filter(is_former))?;
+        Some((record.name, id))
+    })
 }
 
 /// Deletes a login and the records that came with it. Machines that were created on this workstation keep their
 /// records.
 pub fn log_out(context: &Context, name: &MachineName) -> Result<(), Failure> {
-    for Machine { mut record, .. } in cluster::all_machines(context, name)? {
-        let _lock = context.lock(&record.name)?;
-        if Membership::of(&record).is_some() {
-            socket::forget(context, &record.name);
-            context.store.remove(&record.name)?;
-        } else {
-            record.host_options.cluster = None;
+    let members = cluster::all_machines(context, name)?.into_iter().map(|machine| machine.record.name);
+    for machine in members.chain(detached::machines(context, name)?) {
+        let _lock = context.lock(&machine)?;
+        let mut record = context.store.load(&machine)?;
+        if !records::delete_if_cached(context, &record)? && record.host_options.cluster.take().is_some() {
             context.store.save(&record)?;
             eprintln!(
-                "warning: `{}` was created here and is still a member: log in again before you remove it",
-                record.name
+                "warning: `{machine}` was created here and is still a member: log in again before you remove it"
             );
         }
     }
@@ -121,12 +155,7 @@ pub fn record_again(context: &Context, name: &MachineName, machine: &MachineName
     let store = Connection::open(context, name, connection::TIMEOUT)?;
     let _lock = cluster::lock(context, name)?;
     let id = context.store.load(machine)?.id;
-    if let Some(mut cache) = load_cache(context, name) {
-        // Remove the machine from the cache too, or its missing record would be published as a removal.
-        cache.local.remove(&id);
-        save_cache(context, name, &cache)?;
-    }
-    records::forget(context, &mut cluster::load(context, name)?, id)?;
+    records::forget(context, &mut cluster::load(context, name)?, id, false)?;
     exchange(context, name, &store).map(drop)
 }
 
@@ -135,88 +164,103 @@ pub(crate) fn is_shared(context: &Context, name: &MachineName) -> bool {
     matches!(cluster::find(context, name), Ok(Some(record)) if record.is_routed() && record.is_bootstrapped())
 }
 
-/// Publishes the local changes, and updates the records from the store. The caller holds the cluster's lock.
+/// Makes the requested changes, and updates the records from the store. The caller holds the cluster's lock.
 fn exchange(context: &Context, name: &MachineName, store: &Connection) -> Result<Vec<MachineName>, Failure> {
-    let directory = context.store.cluster(name);
+    let is_administrator = keys::is_administrator(&context.store.cluster(name));
     let mut record = cluster::load(context, name)?;
-    // Without a usable cache, this is a first sync.
-    let cache = load_cache(context, name);
-    let known = cache.clone().unwrap_or_default().local;
-    let local = records::describe_all(context, &record, &known);
-    let mut before = removed_meanwhile(store, &known, &local)?;
-    before.extend(known);
-    let cached = cache.as_ref().map(|cache| &cache.list);
-    let list = if keys::is_administrator(&directory) {
-        publish(store, cached, &before, &local)?
-    } else {
-        List::newest(read(store)?.0.as_ref(), cached, store.store_id)
-    };
-    let gone: Vec<_> = before.keys().filter(|id| !list.machines.contains_key(id)).copied().collect();
-    let changed = records::follow(context, &mut record, &list.machines, &gone)?;
-    let mut after = records::describe_all(context, &record, &local);
-    // Another command may have changed a record since `local` was read. Cache the earlier entry, so that the next sync
-    // still publishes that change.
-    let untouched = record.members.iter().filter(|(name, _)| !changed.contains(name));
-    after.extend(
-        untouched.filter_map(|(_, member)| Some((member.machine?, local.get(&member.machine?)?.clone()))),
-    );
-    after.retain(|id, _| list.machines.contains_key(id) || gone.contains(id));
-    let next = Cache { list, local: after };
-    if cache.as_ref() != Some(&next) {
-        save_cache(context, name, &next)?;
+    let seen = copy(context, name);
+    let changes = changes::load(context, name);
+    let members = records::describe_all(context, &record);
+    let (mut list, left) = retry(|| {
+        let (stored, revision) = read(store)?;
+        let removed = removed_from_fleet(store)?;
+        // A restore by release 0.5.0 leaves the backup's list in the store.
+        let present = stored.clone().filter(|it| [store.store_id, CARRIED_OVER].contains(&it.store_id));
+        let nothing_seen = List::default();
+        let comparable = if present.is_some() { &seen } else { &nothing_seen };
+        let mut list = List { format: FORMAT, store_id: store.store_id, ..present.unwrap_or_default() };
+        list.follow_fleet(&removed);
+        if is_administrator {
+            list.change(&changes, &members);
+        }
+        let left = departed(&record, &list, comparable, &removed);
+        if !is_administrator {
+            return Ok(Some((list, left)));
+        }
+        list.add_missing(&members, &left);
+        let stored = stored.unwrap_or_default();
+        if list != stored {
+            list.serial = list.serial.max(seen.serial) + 1;
+            publish_ssh_accounts(store, &stored, &list)?;
+            let put = op::put(KEY, json!(list).to_string());
+            let txn = Txn::new().when([compare::modified_at(KEY, revision)]).then([put]);
+            if !store.call(async |client| client.txn(txn).await)?.succeeded {
+                return Ok(None);
+            }
+        }
+        Ok(Some((list, left)))
+    })?;
+    if !is_administrator {
+        list.former.clear();
+    }
+    let mut details = is_administrator.then(|| Details::read(store)).transpose()?;
+    if let Some(details) = &mut details {
+        details.publish(store, &list, &cluster::all_machines(context, name)?, &changes)?;
+    }
+    changes::clear(context, name, &changes)?;
+    let changed = records::follow(context, &mut record, &list, &seen, &left)?;
+    if let Some(details) = &details {
+        for machine in record.members.keys().cloned().chain(detached::machines(context, name)?) {
+            let Ok(id) = context.store.load(&machine).map(|it| it.id) else { continue };
+            // A machine that joined by itself may be diskless, so its cards must not keep it from booting.
+            if let Some(entry) =
+                list.machines.get(&id).or(list.former.get(&id)).filter(|it| it.origin.is_some())
+            {
+                details.follow(context, &machine, &entry.id)?;
+            }
+        }
+    }
+    // A machine that another command is using keeps its record until the next sync, which must still see that it left.
+    let is_member = |id: &Uuid| record.members.values().any(|member| member.machine == Some(*id));
+    list.machines
+        .extend(seen.machines.clone().into_iter().filter(|(id, _)| left.contains(id) && is_member(id)));
+    if list != seen {
+        let text = json!({ "list": list }).to_string();
+        machine_store::write_atomic(&context.store.cluster(name).join(CACHE), text.as_bytes(), 0o600)?;
     }
     Ok(changed)
 }
 
-fn load_cache(context: &Context, name: &MachineName) -> Option<Cache> {
-    serde_json::from_slice(&std::fs::read(context.store.cluster(name).join(CACHE)).ok()?).ok()
+/// Repeats an attempt to change the list for as long as another workstation comes first.
+fn retry<T>(attempt: impl Fn() -> Result<Option<T>, Failure>) -> Result<T, Failure> {
+    (0..ATTEMPTS).find_map(|_| attempt().transpose()).unwrap_or_else(|| {
+        Err(Failure::new("other workstations keep changing the list of machines").hint("try again"))
+    })
 }
 
-fn save_cache(context: &Context, name: &MachineName, cache: &Cache) -> Result<(), Failure> {
-    Ok(machine_store::write_atomic(
-        &context.store.cluster(name).join(CACHE),
-        json!(cache).to_string().as_bytes(),
-        0o600,
-    )?)
+/// Returns the members in this workstation's record that have left the cluster.
+fn departed(record: &Cluster, list: &List, seen: &List, removed: &BTreeSet<Uuid>) -> BTreeSet<Uuid> {
+    let members = record.members.values();
+    members
+        .filter_map(|member| member.machine.filter(|id| list.has_left(id, member, seen, removed)))
+        .collect()
 }
 
-/// Returns the machines that were removed from the fleet before this workstation published them in the list.
-fn removed_meanwhile(store: &Connection, known: &Entries, local: &Entries) -> Result<Entries, Failure> {
-    let mut removed = Entries::new();
-    // Skip machines that boot from the network, because they are invited again under the same id.
-    for (id, entry) in
-        local.iter().filter(|(id, entry)| !known.contains_key(id) && entry.member.mac.is_none())
-    {
-        let mark = format!("/_coreos.com/fleet/setting/{}/removed", entry.id);
-        if store.call(async |client| client.get(mark).await)?.is_some() {
-            removed.insert(*id, entry.clone());
-        }
-    }
-    Ok(removed)
+/// Returns the list as this workstation last saw it, or an empty list.
+fn copy(context: &Context, name: &MachineName) -> List {
+    let bytes = std::fs::read(context.store.cluster(name).join(CACHE)).unwrap_or_default();
+    let mut cache: serde_json::Map<String, Value> = serde_json::from_slice(&bytes).unwrap_or_default();
+    cache.remove("list").and_then(|list| serde_json::from_value(list).ok()).unwrap_or_default()
 }
 
-fn publish(
-    store: &Connection,
-    cached: Option<&List>,
-    before: &Entries,
-    now: &Entries,
-) -> Result<List, Failure> {
-    for _ in 0..ATTEMPTS {
-        let (stored, revision) = read(store)?;
-        let mut list = List::newest(stored.as_ref(), cached, store.store_id);
-        list.apply(before, now);
-        if stored.as_ref() == Some(&list) {
-            return Ok(list);
-        }
-        publish_ssh_accounts(store, &stored.unwrap_or_default(), &list)?;
-        let txn = Txn::new()
-            .when([compare::modified_at(KEY, revision)])
-            .then([op::put(KEY, json!(list).to_string())]);
-        if store.call(async |client| client.txn(txn).await)?.succeeded {
-            return Ok(list);
-        }
-    }
-    Err(Failure::new("other workstations keep changing the list of machines").hint("try again"))
+/// Returns the machines that the fleet has removed. The managers that an unfinished recovery has left behind do not
+/// count yet, because the workstation that finishes it releases them as members.
+fn removed_from_fleet(store: &Connection) -> Result<BTreeSet<Uuid>, Failure> {
+    let settings = store.call(async |client| client.get_prefix(store_keys::SETTINGS).await)?;
+    let note = store.call(async |client| client.get(Command::Recover.key()).await)?;
+    let note: Note = note.and_then(|pair| serde_json::from_slice(&pair.value).ok()).unwrap_or_default();
+    let ids = settings.kvs.iter().filter_map(|pair| store_keys::removed_id(str::from_utf8(&pair.key).ok()?));
+    Ok(ids.map(joined::record_id).filter(|id| !note.machines.contains(id)).collect())
 }
 
 fn publish_ssh_accounts(store: &Connection, stored: &List, next: &List) -> Result<(), Failure> {

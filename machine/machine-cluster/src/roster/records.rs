@@ -4,7 +4,7 @@
 //! The record of a machine created here holds keys and may refer to a server that costs money. A sync therefore never
 //! deletes such a record, and moves it aside only after a rotation has invalidated its keys.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::path::Path;
 use std::time::Duration;
@@ -14,19 +14,21 @@ use machine_control::failure::Failure;
 use machine_control::joined::{JOINED, Membership, Origin, provider};
 use machine_control::keys::own_keys;
 use machine_control::machine::Machine;
+use machine_control::ssh;
 use machine_core::cluster::{Cluster, Member};
-use machine_core::files::{KNOWN_HOSTS, KUBERNETES, LOGIN_KEY};
-use machine_ssh::LoginKey;
+use machine_core::files::{KNOWN_HOSTS, KUBERNETES, LOGIN_KEY, LOGIN_PUBLIC_KEY};
+use machine_provision::{Shell, quote};
+use machine_ssh::{KeyPair, LoginKey};
 use machine_store::{Lock, StoreError, write_atomic};
 use machine_types::{MachineName, Record};
 use machine_workstation::socket;
 use serde_json::json;
 use uuid::Uuid;
 
-use super::list::Entries;
 pub(crate) use super::list::Entry;
+use super::list::{Entries, List};
 use crate::leave::remove_file;
-use crate::{cluster, joined, keys};
+use crate::{cluster, detached, joined, keys};
 
 /// The file in a machine's directory that holds the machine's list entry. It is used for machines created by another
 /// workstation.
@@ -35,23 +37,13 @@ const ENTRY: &str = "listed.json";
 pub(crate) const HOST_KEY: &str = "ssh_host_ed25519_key";
 const OUR_IMAGE: &str = "hostos";
 
-/// Returns the entries of a cluster's members. A member that is joining again, or whose record is unreadable, keeps its
-/// `known` entry. A new manager is listed as soon as it has its certificate, so that any workstation can finish or
-/// remove it if its joining is interrupted.
-pub(super) fn describe_all(context: &Context, record: &Cluster, known: &Entries) -> Entries {
+/// Returns the entries of a cluster's members. A new manager is described as soon as it has its certificate, so that
+/// any workstation can finish or remove it if its joining is interrupted.
+pub(super) fn describe_all(context: &Context, record: &Cluster) -> Entries {
     let entry = |(name, member): (&MachineName, &Member)| {
-        let id = member.machine?;
-        let is_new_manager =
-            || !known.contains_key(&id) && context.store.machine(name).join(keys::MEMBER[0]).exists();
-        let entry = match Machine::load(context, name) {
-            Ok(machine)
-                if machine.record.id == id && (member.complete || member.worker || is_new_manager()) =>
-            {
-                describe(&machine, member)
-            }
-            _ => None,
-        };
-        Some((id, entry.or_else(|| known.get(&id).cloned())?))
+        let machine = Machine::load(context, name).ok().filter(|it| Some(it.record.id) == member.machine)?;
+        let is_ready = member.complete || member.worker || machine.place.dir.join(keys::MEMBER[0]).exists();
+        Some((machine.record.id, is_ready.then(|| describe(&machine, member))??))
     };
     record.members.iter().filter_map(entry).collect()
 }
@@ -70,7 +62,12 @@ pub(crate) fn describe(machine: &Machine, member: &Member) -> Option<Entry> {
     };
     match Membership::of(&machine.record) {
         Some(own) if own.origin.is_none() => return Some(Entry { id: own.id, ..entry }),
-        Some(own) => entry = Entry { member: entry.member, origin: own.origin, ..stored_entry(directory)? },
+        Some(Membership { mut origin, .. }) => {
+            // The machine may have joined again with another cluster address.
+            let host = machine.driver.address().filter(|host| *host != member.address.to_string());
+            origin.iter_mut().for_each(|origin| origin.host.clone_from(&host));
+            entry = Entry { member: entry.member, origin, ..stored_entry(directory)? };
+        }
         None => {
             entry.origin = Some(origin(machine, member));
             entry.login_key = public_login_key(directory);
@@ -88,9 +85,6 @@ fn origin(machine: &Machine, member: &Member) -> Origin {
     let mut origin = Origin::default();
     origin.driver.clone_from(&machine.record.driver_name);
     origin.server = provider::shared_data(machine);
-    if machine.kind.bare_metal().is_some() && machine.record.driver["Controller"].is_null() {
-        origin.wake_mac = machine.record.driver["MACAddress"].as_str().map(str::to_owned);
-    }
     origin.names.clone_from(&machine.record.host_options.auth_options.server_cert_sans);
     origin.names.extend(machine.driver.private_address());
     origin.ssh_user = machine.driver.login_user().to_owned();
@@ -143,33 +137,68 @@ pub(crate) fn disown(directory: &Path) -> Result<(), Failure> {
         .map_or(Ok(()), |entry| store_entry(directory, &Entry { is_disowned: true, ..entry }))
 }
 
-/// Returns whether this workstation created a machine, but another workstation has since replaced the machine's keys.
-/// The machine is then reachable only with the user's login credential. Always returns false for a local machine, which
-/// still needs its own driver.
-fn has_lost_keys(context: &Context, name: &MachineName, entry: &Entry) -> bool {
-    let is_login = |cluster: MachineName| keys::is_login(&context.store.cluster(&cluster));
-    entry.is_disowned
-        && Machine::load(context, name).is_ok_and(|it| {
-            Membership::of(&it.record).is_none()
-                && it.kind.hypervisor().is_none()
-                && it.record.host_options.cluster.clone().is_some_and(is_login)
-        })
+/// Prepares the directory of another workstation's machine for a record of this workstation's own. The machine gets a
+/// login key of its own, because the user's personal key must stop working when the user is removed.
+pub fn take_over(machine: &Machine) -> Result<(), Failure> {
+    let directory = &machine.place.dir;
+    if !machine.driver.has_own_engine() {
+        return Ok(());
+    }
+    let name = &machine.record.name;
+    let pair = KeyPair::generate(&format!("rmachine {name}"))
+        .map_err(|error| Failure::because("could not create an ssh key", &error))?;
+    let public = format!("{}\n", pair.public.trim());
+    let authorise =
+        |shell: Shell| Ok(shell.run(&format!("printf '\\n%s' {} >> .ssh/authorized_keys", quote(&public)))?);
+    if let Err(failure) = ssh::shell(machine).and_then(authorise) {
+        eprintln!(
+            "warning: `{name}` must boot the installer, because its system cannot be reset: {}",
+            failure.message
+        );
+    }
+    write_atomic(&directory.join(LOGIN_KEY), pair.private.as_bytes(), 0o600)?;
+    write_atomic(&directory.join(LOGIN_PUBLIC_KEY), public.as_bytes(), 0o644)?;
+    remove_file(directory.join(ENTRY))
 }
 
-/// Updates the records to match the list, and returns the machines whose records changed. If another command is using a
-/// machine, that machine is skipped until the next sync. The caller holds the cluster's lock.
+/// Returns whether another workstation has replaced the keys of a machine that was created here. The machine is then
+/// reachable only with the user's login credential. A local machine does not count, because it still needs its driver.
+fn has_lost_keys(context: &Context, cluster: &MachineName, machine: &Machine, entry: &Entry) -> bool {
+    entry.is_disowned
+        && machine.kind.hypervisor().is_none()
+        && keys::is_login(&context.store.cluster(cluster))
+}
+
+/// Updates the records to match the list, and returns the machines whose records changed. `seen` is the list at the
+/// previous sync. If another command is using a machine, that machine is skipped until the next sync. The caller holds
+/// the cluster's lock.
 pub(super) fn follow(
     context: &Context,
     record: &mut Cluster,
-    listed: &Entries,
-    gone: &[Uuid],
+    list: &List,
+    seen: &List,
+    left: &BTreeSet<Uuid>,
 ) -> Result<Vec<MachineName>, Failure> {
     let mut changed = Vec::new();
-    for id in gone {
-        changed.extend(forget(context, record, *id)?);
+    for id in left {
+        changed.extend(forget(context, record, *id, list.former.contains_key(id))?);
     }
-    for (id, entry) in listed {
-        changed.extend(enter(context, record, *id, entry)?);
+    for name in detached::machines(context, &record.name)? {
+        let machine = context.store.load(&name)?;
+        if seen.former.contains_key(&machine.id)
+            && !list.has(&machine.id)
+            && let Some(_lock) = try_lock(context, &name)?
+        {
+            delete_if_cached(context, &machine)?;
+            detached::remove(context, &record.name, machine.id)?;
+            changed.push(name);
+        }
+    }
+    for (id, entry) in &list.machines {
+        changed.extend(enter(context, record, *id, entry, true)?);
+    }
+    for (id, entry) in list.former.iter().filter(|(id, _)| !left.contains(id)) {
+        changed.extend(enter(context, record, *id, entry, false)?);
     }
     Ok(changed)
 }
@@ -178,49 +207,62 @@ fn name_of(record: &Cluster, id: Uuid) -> Option<MachineName> {
     record.members.iter().find(|(_, member)| member.machine == Some(id)).map(|(name, _)| name.clone())
 }
 
-fn try_lock(context: &Context, name: &MachineName) -> Result<Option<Lock>, Failure> {
+pub(super) fn try_lock(context: &Context, name: &MachineName) -> Result<Option<Lock>, Failure> {
     match context.store.lock_machine(name, Duration::ZERO, &|| false) {
         Err(StoreError::Busy { .. }) => Ok(None),
         lock => Ok(Some(lock?)),
     }
 }
 
+/// Deletes a machine's record if it only caches what the cluster knows, and returns whether it did. The caller holds
+/// the machine's lock.
+pub(crate) fn delete_if_cached(context: &Context, record: &Record) -> Result<bool, Failure> {
+    if Membership::of(record).is_none() {
+        return Ok(false);
+    }
+    socket::forget(context, &record.name);
+    context.store.remove(&record.name)?;
+    Ok(true)
+}
+
+/// Takes a machine out of the cluster's record. `is_former` says that the cluster still lists it as a former member.
 pub(super) fn forget(
     context: &Context,
     record: &mut Cluster,
     id: Uuid,
+    is_former: bool,
 ) -> Result<Option<MachineName>, Failure> {
     let Some(name) = name_of(record, id) else { return Ok(None) };
     let Some(_lock) = try_lock(context, &name)? else { return Ok(None) };
-    match context.store.load(&name).ok().filter(|machine| machine.id == id) {
-        Some(machine) if Membership::of(&machine).is_some() => {
-            socket::forget(context, &name);
-            context.store.remove(&name)?;
+    if is_former {
+        detached::add(context, &record.name, &[id])?;
+    }
+    if let Some(mut machine) = context.store.load(&name).ok().filter(|machine| machine.id == id)
+        && (is_former || !delete_if_cached(context, &machine)?)
+    {
+        for file in keys::MEMBER.into_iter().chain([KUBERNETES]) {
+            remove_file(context.store.machine(&name).join(file))?;
         }
-        Some(mut machine) => {
-            for file in keys::MEMBER.into_iter().chain([KUBERNETES]) {
-                remove_file(context.store.machine(&name).join(file))?;
-            }
-            machine.host_options.cluster = None;
-            context.store.save(&machine)?;
-            eprintln!(
-                "note: `{name}` was removed from cluster `{0}`; if it still exists, `rmachine cluster join {0} {name}` adds it \
-                 again, and `rmachine rm -f {name}` deletes it with its volumes",
-                record.name
-            );
-        }
-        None => {}
+        machine.host_options.cluster = None;
+        context.store.save(&machine)?;
+        eprintln!(
+            "note: `{name}` was removed from cluster `{0}`; if it still exists, `rmachine cluster join {0} {name}` adds it \
+             again, and `rmachine rm -f {name}` deletes it with its volumes",
+            record.name
+        );
     }
     record.members.remove(&name);
     cluster::save(context, record)?;
     Ok(Some(name))
 }
 
+/// Creates or updates the record of a member, or of a former member.
 fn enter(
     context: &Context,
     record: &mut Cluster,
     id: Uuid,
     entry: &Entry,
+    is_member: bool,
 ) -> Result<Option<MachineName>, Failure> {
     if !is_plain(entry) {
         eprintln!(
@@ -236,11 +278,11 @@ fn enter(
         if entry.files.contains_key(KUBERNETES) && !mark.exists() && context.store.exists(name) {
             write_atomic(&mark, b"", 0o600)?;
         }
-    }
-    if known
-        .as_ref()
-        .is_some_and(|name| !needs_update(context, name, entry) && !has_lost_keys(context, name, entry))
-    {
+        if !Machine::load(context, name).is_ok_and(|machine| is_stale(context, &record.name, &machine, entry))
+        {
+            return Ok(None);
+        }
+    } else if !is_member && detached::has(context, &record.name, id) {
         return Ok(None);
     }
     let name = match known {
@@ -258,14 +300,21 @@ fn enter(
     if machine.id != id || machine.host_options.cluster.as_ref().is_some_and(|other| *other != record.name) {
         return Ok(None);
     }
-    machine.host_options.cluster = Some(record.name.clone());
-    record.members.insert(name.clone(), entry.member.clone());
-    cluster::save(context, record)?;
-    if has_lost_keys(context, &name, entry) {
+    machine.host_options.cluster = is_member.then(|| record.name.clone());
+    if is_member {
+        record.members.insert(name.clone(), entry.member.clone());
+        cluster::save(context, record)?;
+        detached::remove(context, &record.name, id)?;
+    } else {
+        detached::add(context, &record.name, &[id])?;
+    }
+    if let Some(present) = Membership::of(&machine) {
+        membership.driver_data = present.driver_data;
+    } else if has_lost_keys(context, &record.name, &Machine::of(context, machine.clone())?, entry) {
         let former = context.store.machine(&name).join("config.before-rotation.json");
         write_atomic(&former, json!(machine).to_string().as_bytes(), 0o600)?;
         JOINED.clone_into(&mut machine.driver_name);
-    } else if Membership::of(&machine).is_none() {
+    } else {
         context.store.save(&machine)?;
         return Ok(Some(name));
     }
@@ -288,11 +337,13 @@ fn is_plain(entry: &Entry) -> bool {
 
 /// Returns whether a machine's record must be updated from the list. A machine that joined by itself is updated from
 /// the fleet instead, and a machine that was created here is updated by its driver.
-fn needs_update(context: &Context, name: &MachineName, entry: &Entry) -> bool {
+fn is_stale(context: &Context, cluster: &MachineName, machine: &Machine, entry: &Entry) -> bool {
+    if Membership::of(&machine.record).is_none() {
+        return has_lost_keys(context, cluster, machine, entry);
+    }
     entry.origin.is_some()
-        && joined::membership_of(context, name).is_some()
-        && (stored_entry(&context.store.machine(name)).as_ref() != Some(entry)
-            || joined::needs_keys(context, name))
+        && (stored_entry(&machine.place.dir).as_ref() != Some(entry)
+            || joined::needs_keys(context, &machine.record.name))
 }
 
 #[test]

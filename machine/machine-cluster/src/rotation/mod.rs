@@ -29,7 +29,7 @@ use machine_control::progress::Printer;
 use machine_types::MachineName;
 
 use crate::applications::{Applications, State};
-use crate::roster::records;
+use crate::roster::{self, Change, records};
 use crate::unfinished::{Command, Note};
 use crate::{cluster, joined, keys, moved, quorum, turn};
 
@@ -193,7 +193,9 @@ impl Rotation<'_> {
             self.context.cancel().check()?;
             self.journal.once(&format!("{step}-{}", record.id), || {
                 let (mut machine, _lock) = locked(self.context, &record.name)?;
-                work(&mut machine).map_err(|failure| failure.within(&format!("machine `{}`", record.name)))
+                work(&mut machine)
+                    .map_err(|failure| failure.within(&format!("machine `{}`", record.name)))?;
+                roster::request(self.context, &machine, Change::Entry)
             })?;
         }
         Ok(())

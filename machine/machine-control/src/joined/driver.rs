@@ -18,7 +18,7 @@ use super::link::{Link, LinkError};
 use super::{JOINED, PXE, provider, relay};
 use crate::failure::{Failure, chain};
 use crate::machine::Machine;
-use crate::{drivers, ssh, tasks};
+use crate::{ssh, tasks};
 
 pub(crate) const KINDS: [&dyn DriverKind; 2] = [&Kind { name: PXE }, &Kind { name: JOINED }];
 
@@ -95,10 +95,8 @@ impl Driver for Joined {
         if is_running {
             return Ok(());
         }
-        match self.link.member.origin.as_ref().and_then(|origin| origin.wake_mac.as_deref()) {
-            Some(mac) => self.wake(session, mac),
-            None => self.at_provider("start", |server| server.start(session)),
-        }
+        self.with_original("start", |original| original.start(session))?;
+        if provider::is_computer(&self.machine()?) { self.wait_for_computer(session) } else { Ok(()) }
     }
 
     fn wait_ready(&mut self, session: &Session<'_>) -> Result<(), DriverError> {
@@ -118,7 +116,7 @@ impl Driver for Joined {
     }
 
     fn kill(&mut self, session: &Session<'_>) -> Result<(), DriverError> {
-        self.at_provider("kill", |server| server.kill(session))
+        self.with_original("kill", |original| original.kill(session))
     }
 
     fn restart(&mut self, session: &Session<'_>) -> Result<(), DriverError> {
@@ -261,18 +259,14 @@ impl Joined {
         ssh::shell(&self.machine()?).map_err(from_failure)
     }
 
-    /// Starts a real computer by Wake-on-LAN, and waits until it answers.
-    fn wake(&self, session: &Session<'_>, mac: &str) -> Result<(), DriverError> {
-        let data = json!({ "MACAddress": mac, "IPAddress": self.link.member.host() });
-        let metal = drivers::find("metal").map_err(from_failure)?;
-        let send = || metal.load(&self.place, data.clone())?.start(session);
-        send()?;
+    /// Waits until a real computer has booted.
+    fn wait_for_computer(&self, session: &Session<'_>) -> Result<(), DriverError> {
         let answers = || {
             if self.state(session.place, CALL_TIMEOUT)? == State::Running {
                 return Ok(());
             }
-            // Repeat the packet, because a computer that was still shutting down has missed it.
-            send()?;
+            // Start it again, because a computer that was still shutting down has missed a Wake-on-LAN packet.
+            provider::original(self.machine()?).map_err(from_failure)?.driver.start(session)?;
             Err(DriverError::failed("nothing answers at its address"))
         };
         self.wait(session, session.ready_limit.max(RESTART_TIMEOUT), "start", answers).map_err(|error| {
@@ -284,12 +278,12 @@ impl Joined {
 
     /// Calls the driver that created the machine, with this workstation's credentials. Then notes the server's address,
     /// which a provider may change at each start.
-    fn at_provider(
+    fn with_original(
         &mut self,
         verb: &str,
         call: impl FnOnce(&mut dyn Driver) -> Result<(), DriverError>,
     ) -> Result<(), DriverError> {
-        let mut server = provider::view(self.machine()?).map_err(from_failure)?;
+        let mut server = provider::original(self.machine()?).map_err(from_failure)?;
         if server.record.driver_name == self.name {
             return Err(self.has_no_power_control(verb));
         }
@@ -297,7 +291,7 @@ impl Joined {
         let member = &mut self.link.member;
         if let Some(origin) = &mut member.origin {
             origin.host = server.driver.address().filter(|host| *host != member.address.to_string());
-            origin.server = Some(server.driver.data());
+            origin.server.iter_mut().for_each(|data| *data = server.driver.data());
         }
         Ok(())
     }

@@ -9,7 +9,7 @@
 //! | --- | --- |
 //! | `driver` | state and restarts |
 //! | `login` | the ssh host key, and a login key on the machine |
-//! | [`provider`] | the cloud driver of another workstation's machine |
+//! | [`provider`] | the driver that created another workstation's machine |
 //! | [`relay`] | ports on this workstation for Docker and ssh clients |
 //!
 //! `machine_cluster::joined` creates the records of these machines.
@@ -51,6 +51,9 @@ pub struct Membership {
     /// How the machine's creator reaches it, if another workstation created it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub origin: Option<Origin>,
+    /// The data of the driver that created the machine, if the cluster has shown it to this administrator.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub driver_data: Option<serde_json::Value>,
 }
 
 /// How the workstation that created a machine reaches it.
@@ -69,9 +72,6 @@ pub struct Origin {
     /// The further names that the machine's certificate must have: those of `--tls-san`, and its private address.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub names: Vec<String>,
-    /// The MAC address at which Wake-on-LAN starts a real computer that has no management controller.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub wake_mac: Option<String>,
 }
 
 impl Origin {
@@ -86,7 +86,7 @@ impl Origin {
 impl Membership {
     /// Creates the membership of a worker that this workstation reaches directly.
     pub fn new(cluster: MachineName, id: String, address: Ipv4Addr) -> Self {
-        Self { cluster, id, address, on_switch: false, serves_store: false, origin: None }
+        Self { cluster, id, address, on_switch: false, serves_store: false, origin: None, driver_data: None }
     }
 
     /// Returns the host at which this workstation reaches the machine.

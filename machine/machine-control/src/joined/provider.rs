@@ -1,5 +1,5 @@
-//! Lets a workstation start, kill and remove a cloud server that another workstation created, and change that server's
-//! firewall.
+//! Gives a workstation the driver with which another workstation created a machine, so that it can start, kill and
+//! remove that machine, change its firewall, and read its options.
 //!
 //! The driver's data is shared through the cluster, but the provider's credentials are this workstation's own. A
 //! manager could tamper with the shared data, so that data is not allowed to decide where the credentials are sent.
@@ -12,7 +12,7 @@ use serde_json::Value;
 use uuid::Uuid;
 
 use super::Membership;
-use crate::context::variable;
+use crate::context::{Context, variable};
 use crate::drivers;
 use crate::failure::Failure;
 use crate::machine::Machine;
@@ -23,6 +23,13 @@ const CLOUDS: [(&str, &[&str]); 3] = [
     ("digitalocean", &["DIGITALOCEAN_ENDPOINT"]),
     ("hetzner", &["HCLOUD_ENDPOINT"]),
 ];
+/// The other drivers whose data holds no secrets. It names hosts on the user's own network, so workers do not get it.
+const PRIVATE: [&str; 3] = ["generic", METAL, PROXMOX];
+const METAL: &str = "metal";
+const PROXMOX: &str = "proxmox";
+/// The settings of Proxmox that each workstation takes from its own variables.
+const OWN_SETTINGS: [(&str, &str); 3] =
+    [("Url", "PROXMOX_URL"), ("TokenId", "PROXMOX_TOKEN_ID"), ("Fingerprint", "PROXMOX_FINGERPRINT")];
 /// The values with which cloud drivers record the provider's default endpoint.
 const DEFAULT_ENDPOINTS: [&str; 2] = ["", "https://api.hetzner.cloud/v1"];
 const SETTINGS: &str = "ProviderSettings";
@@ -42,57 +49,112 @@ pub fn shared_data(machine: &Machine) -> Option<Value> {
     Some(data)
 }
 
+/// Returns the driver's data for other administrators, if they can use it and [`shared_data`] has none.
+pub fn private_data(machine: &Machine) -> Option<Value> {
+    let is_usable = PRIVATE.contains(&machine.record.driver_name.as_str())
+        && !machine_provision::is_from_docker_machine(&machine.place);
+    is_usable.then(|| machine.record.driver.clone())
+}
+
 /// Returns whether the cloud drivers need this file of a machine's directory.
 pub fn needs_file(name: &str) -> bool {
     ["account", "cleanup.json", machine_driver_digitalocean::files::CLEANUP].contains(&name)
         || name.strip_prefix("uses-").is_some_and(|id| Uuid::try_parse(id).is_ok())
 }
 
-/// If the machine is a cloud server that another workstation created, returns it with the provider's driver in place of
-/// `joined`. Any other machine is returned unchanged. Do not save the returned record: it lacks the data with which the
-/// `joined` driver reaches the machine.
+/// If the machine is a server that another workstation created at a provider, returns its [`original`]. Any other
+/// machine is returned unchanged.
 pub fn view(machine: Machine) -> Result<Machine, Failure> {
-    let Some(origin) = Membership::of(&machine.record).and_then(|member| member.origin) else {
+    if is_shared(&machine) { original(machine) } else { Ok(machine) }
+}
+
+/// Returns a machine with the driver that created it in place of `joined`, or unchanged if that driver's data is not
+/// known here. Do not save the returned record: it lacks the data with which the `joined` driver reaches the machine.
+pub fn original(machine: Machine) -> Result<Machine, Failure> {
+    let Some((driver, host, mut data)) = creation(&machine) else { return Ok(machine) };
+    let name = &machine.record.name;
+    if let Some((_, variables)) = CLOUDS.iter().find(|(cloud, _)| *cloud == driver) {
+        let allowed: Vec<String> = variables.iter().filter_map(|name| variable(name)).collect();
+        if let Some(destination) = other_destination(&data, &allowed) {
+            return Err(Failure::new(format!(
+                "`{name}` was created through {destination}, which this workstation does not use"
+            ))
+            .hint(format!("if that is its provider's API, set {} to it", variables[0])));
+        }
+    } else if !PRIVATE.contains(&driver.as_str()) || !data.is_object() {
         return Ok(machine);
-    };
-    let cloud = CLOUDS.iter().find(|(driver, _)| *driver == origin.driver);
-    let (Some(data), Some((_, variables))) = (origin.server, cloud) else { return Ok(machine) };
-    let allowed: Vec<String> = variables.iter().filter_map(|name| variable(name)).collect();
-    if let Some(destination) = other_destination(&data, &allowed) {
-        let name = &machine.record.name;
-        return Err(Failure::new(format!(
-            "`{name}` was created through {destination}, which this workstation does not use"
-        ))
-        .hint(format!("if that is its provider's API, set {} to it", variables[0])));
+    } else {
+        data["IPAddress"] = host.into();
+        if driver == METAL {
+            data["IsFromCluster"] = true.into();
+        } else if driver == PROXMOX {
+            use_own_proxmox(&mut data, variable).map_err(|failure| failure.within(name.as_str()))?;
+        }
     }
     // The driver logs in to learn this workstation's address. Errors are ignored, because users without the `admin`
     // role have no ssh key and need none here.
     let _ = super::login::use_personal_key(&machine);
-    let kind = drivers::find(&origin.driver)?;
-    let driver = kind.load(&machine.place, data.clone())?;
+    let kind = drivers::find(&driver)?;
+    let loaded = kind.load(&machine.place, data.clone())?;
     Ok(Machine::new(
-        Record { driver_name: origin.driver, driver: data, ..machine.record },
+        Record { driver_name: driver, driver: data, ..machine.record },
         kind,
-        driver,
+        loaded,
         machine.place,
     ))
 }
 
-/// Returns whether the machine is a cloud server that another workstation created, so that [`view`] has its driver.
-pub fn is_shared(machine: &Machine) -> bool {
-    Membership::of(&machine.record).and_then(|member| member.origin?.server).is_some()
+/// Returns a machine's [`original`] if this workstation knows the options with which the machine was created. It does
+/// for its own machines. The options of others come through the cluster, once a workstation that has them has synced.
+pub fn with_options(context: &Context, machine: &Machine) -> Result<Option<Machine>, Failure> {
+    if Membership::of(&machine.record).is_some_and(|member| member.driver_data.is_none()) {
+        return Ok(None);
+    }
+    original(Machine::of(context, machine.record.clone())?).map(Some)
 }
 
-/// Asks the provider for the state of a cloud server that another workstation created. Only the provider can tell a
-/// server that hangs from one that is off, whose address may be another customer's by now.
+/// Returns the driver that created another workstation's machine, the machine's present host, and that driver's data.
+fn creation(machine: &Machine) -> Option<(String, String, Value)> {
+    let member = Membership::of(&machine.record)?;
+    let host = member.host();
+    let origin = member.origin?;
+    Some((origin.driver, host, origin.server.or(member.driver_data)?))
+}
+
+/// Replaces the node and the token in a virtual machine's data with those of this workstation's variables.
+fn use_own_proxmox(data: &mut Value, variable: impl Fn(&str) -> Option<String>) -> Result<(), Failure> {
+    let settings = data.get_mut(SETTINGS).and_then(Value::as_object_mut);
+    let settings = settings.ok_or_else(|| Failure::new("the cluster's record of it is damaged"))?;
+    for (setting, name) in OWN_SETTINGS {
+        settings.insert(setting.to_owned(), variable(name).into());
+    }
+    if settings["Url"].is_null() || settings["TokenId"].is_null() {
+        return Err(Failure::new("another workstation created it at Proxmox, and this one has no token")
+            .hint("set PROXMOX_URL, PROXMOX_TOKEN_ID and PROXMOX_TOKEN_SECRET, and PROXMOX_FINGERPRINT if it is needed"));
+    }
+    Ok(())
+}
+
+/// Returns whether the machine is a server that another workstation created at a provider, and [`view`] has its driver.
+pub fn is_shared(machine: &Machine) -> bool {
+    creation(machine).is_some_and(|(driver, ..)| driver == PROXMOX || CLOUDS.iter().any(|it| it.0 == driver))
+}
+
+/// Returns whether the machine is a real computer that rmachine installed, on this workstation or on another.
+pub fn is_computer(machine: &Machine) -> bool {
+    machine.kind.bare_metal().is_some() || creation(machine).is_some_and(|(driver, ..)| driver == METAL)
+}
+
+/// Asks the provider or the controller for the state of a machine that another workstation created. Only they can tell
+/// a machine that hangs from one that is off, whose address may be another customer's by now.
 ///
-/// Returns `None` for any other machine, and if the provider cannot be asked.
+/// Returns `None` for any other machine, and if they cannot be asked.
 pub fn state(machine: &Machine, limit: Duration) -> Option<State> {
-    if !is_shared(machine) {
+    if !is_shared(machine) && creation(machine).is_none_or(|(driver, ..)| driver != METAL) {
         return None;
     }
-    let query =
-        || view(Machine::in_store(&Store::at(&machine.place.store)?, machine.record.clone())?)?.state(limit);
+    let load = || Machine::in_store(&Store::at(&machine.place.store)?, machine.record.clone());
+    let query = || original(load()?)?.state(limit);
     query().inspect_err(|failure| tracing::debug!(why = failure.message, "the provider was not asked")).ok()
 }
 
@@ -127,4 +189,16 @@ fn the_cluster_does_not_choose_where_credentials_go() {
             assert_eq!(other_destination(&data, &allowed).is_some(), is_refused, "{data}");
         }
     }
+}
+
+#[test]
+fn a_workstation_sends_its_proxmox_token_only_to_its_own_node() {
+    use serde_json::json;
+    let mut data =
+        json!({ SETTINGS: { "Url": "https://other", "TokenId": "ann", "Fingerprint": "AB", "Node": "pve" } });
+    assert!(use_own_proxmox(&mut data.clone(), |_| None).is_err());
+    use_own_proxmox(&mut data, |name| (name != "PROXMOX_FINGERPRINT").then(|| name.to_owned())).unwrap();
+    let own =
+        json!({ "Url": "PROXMOX_URL", "TokenId": "PROXMOX_TOKEN_ID", "Fingerprint": null, "Node": "pve" });
+    assert_eq!(data[SETTINGS], own);
 }

@@ -70,7 +70,7 @@ pub(crate) fn provision(context: &Context, args: &Many) -> Result<ExitCode, Fail
 }
 
 fn must_run(machine: &Machine) -> Result<(), Failure> {
-    if machine.driver.has_own_engine() && !machine.is_created_elsewhere() {
+    if !machine.can_be_provisioned() {
         return Err(Failure::compat("hosts without a driver cannot be provisioned"));
     }
     match machine.state(Duration::from_secs(10))? {

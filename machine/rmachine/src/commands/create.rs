@@ -45,6 +45,10 @@ pub(crate) fn run(context: &Context, args: &Create) -> Result<ExitCode, Failure>
     let kind = drivers::find(&args.driver)?;
     let names = args.check(kind)?;
     crate::swarm::check(&args.swarm_options())?;
+    if kind.bare_metal().is_some() {
+        // The computer may be a machine that another administrator has installed.
+        crate::named::refresh(context);
+    }
     if let Some(cluster) = args.cluster_name() {
         machine_cluster::roster::sync(context, &cluster);
         machine_cluster::keys::check_can_admit(context, &cluster)?;

@@ -39,6 +39,9 @@ fn everything(machine: &Machine) -> Value {
     if let (Value::Object(all), Value::Object(live)) = (&mut value, machine.driver.live(&machine.place)) {
         all.extend(live);
     }
+    if let Some(report) = machine_store::cards::report(&machine.place.dir) {
+        value["Report"] = report;
+    }
     make_absolute(&mut value, &machine.place.store);
     add_common_fields(&mut value["Driver"], machine);
     value

@@ -1,5 +1,6 @@
 //! The commands that turn machines on and off: `start`, `stop`, `restart` and `kill`.
 
+use std::collections::BTreeSet;
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -68,6 +69,10 @@ pub(crate) fn start_all(
 ) -> Result<ExitCode, Failure> {
     // Find the machines that lost their switch now, before the first machine to start launches a new switch.
     let cut_off: Vec<&MachineName> = names.iter().filter(|name| is_cut_off(context, name)).collect();
+    // Wake-on-LAN needs the cards that a computer has last reported.
+    let machines = names.iter().filter_map(|name| Machine::load(context, name).ok());
+    let clusters = machines.filter(provider::is_computer).filter_map(|it| it.record.host_options.cluster);
+    BTreeSet::from_iter(clusters).iter().for_each(|cluster| roster::sync(context, cluster));
     each(names, |name| {
         let (mut machine, _lock) = locked(context, name)?;
         let printer = Printer::new(name);
@@ -183,11 +188,10 @@ pub(crate) fn kill(context: &Context, args: &Stop) -> Result<ExitCode, Failure> 
     confirm_stop(context, &names, args.force.answer(), "kill")?;
     each(&names, |name| {
         let (mut machine, _lock) = locked(context, name)?;
-        // A server that hangs looks stopped to all but its provider.
-        let state = if provider::is_shared(&machine) {
-            provider::state(&machine, STATE_LIMIT)
-        } else {
-            Some(machine.state(KILL_LIMIT)?)
+        // A server that hangs looks stopped to all but its provider or its controller.
+        let state = match provider::state(&machine, STATE_LIMIT) {
+            None if !provider::is_shared(&machine) => Some(machine.state(KILL_LIMIT)?),
+            state => state,
         };
         if state == Some(State::Stopped) {
             return Err(already(name, "stopped"));

@@ -2,7 +2,8 @@
 //! role.
 //!
 //! The machine's record is reset to unfinished, and `create` does the rest. The machine gets a new id and new
-//! certificates, because its cluster has revoked the old ones.
+//! certificates, because its cluster has revoked the old ones. This workstation then counts as the machine's creator,
+//! whichever workstation installed it before.
 
 use std::ffi::OsString;
 use std::net::Ipv4Addr;
@@ -12,11 +13,12 @@ use std::slice;
 
 use clap::Args;
 use machine_cluster::keys::MEMBER;
-use machine_cluster::{cluster, leave, quorum, roles};
+use machine_cluster::{cluster, leave, quorum, roles, roster};
 use machine_control::confirm::{Answer, ask};
 use machine_control::context::Context;
 use machine_control::failure::Failure;
 use machine_control::ignition;
+use machine_control::joined::provider;
 use machine_control::machine::{Machine, known, locked, refuse_unfinished};
 use machine_core::files;
 use machine_types::{MachineName, Progress, Record};
@@ -95,7 +97,7 @@ fn reinstall(context: &Context, args: &Reinstall, is_evacuated: bool) -> Result<
     let path = machine.place.dir.join(PLAN);
     let code = match stored_plan(&path)? {
         Some(plan) if !machine.record.is_complete() => {
-            create::run(context, &args.for_create(&machine, &plan)?)?
+            create::run(context, &args.for_create(context, &machine.record, &plan)?)?
         }
         stored => begin(context, args, &machine, stored, is_evacuated)?,
     };
@@ -111,14 +113,16 @@ fn begin(
     is_evacuated: bool,
 ) -> Result<ExitCode, Failure> {
     let name = &machine.record.name;
-    let record = unfinished_record(machine)?;
+    let original = provider::with_options(context, machine)?;
+    let record = unfinished_record(context, machine, original.as_ref())?;
+    let kind = original.as_ref().unwrap_or(machine).kind;
     let former_id = machine.record.id;
     // An interrupted command may have taken the machine off its cluster already.
     let earlier = stored.filter(|plan| plan.former_id == former_id).and_then(|plan| plan.membership);
     let plan = Plan { former_id, membership: membership(context, machine)?.or(earlier) };
-    let create = args.for_create(machine, &plan)?;
+    let create = args.for_create(context, &record, &plan)?;
     let extra = create.ignition.as_deref().map(ignition::read).transpose()?;
-    create::engine::check(machine.kind, &create, extra.as_ref())?;
+    create::engine::check(kind, &create, extra.as_ref())?;
     let volumes = if is_evacuated {
         departure::Plan::default()
     } else {
@@ -130,7 +134,7 @@ fn begin(
     }
     // Run the driver's checks while the machine is still intact. The driver's PXE server keeps running until this
     // function returns.
-    let _prepared = prepare::prepare_from(context, machine.kind, &create, name, Some(record.clone()))?;
+    let _prepared = prepare::prepare_from(context, kind, &create, name, Some(record.clone()))?;
     volumes.evacuate(context)?;
     machine_store::write_atomic(
         &machine.place.dir.join(PLAN),
@@ -157,15 +161,25 @@ fn stored_plan(path: &Path) -> Result<Option<Plan>, Failure> {
         .map_err(|error| Failure::because(format!("{} is damaged", path.display()), &error))
 }
 
-fn unfinished_record(machine: &Machine) -> Result<Record, Failure> {
-    let Record { name, driver_name, driver, .. } = &machine.record;
-    let metal = machine.kind.bare_metal().ok_or_else(|| {
+/// Returns the record with which the installation begins. `original` is the machine with the driver that created it.
+fn unfinished_record(
+    context: &Context,
+    machine: &Machine,
+    original: Option<&Machine>,
+) -> Result<Record, Failure> {
+    let Machine { record, kind, place, .. } = original.unwrap_or(machine);
+    let Record { name, driver_name, driver, .. } = record;
+    let metal = kind.bare_metal().ok_or_else(|| {
         Failure::new(format!("the driver `{driver_name}` cannot reinstall `{name}`"))
             .hint(format!("remove it with `rmachine rm {name}`, and create it again"))
     })?;
     refuse_unfinished(machine)?;
-    let driver = metal.for_reinstallation(&machine.place, driver)?;
-    Ok(Record { id: Uuid::new_v4(), progress: Progress::Driver, driver, ..machine.record.clone() })
+    let driver = metal.for_reinstallation(place, driver)?;
+    let mut record = Record { id: Uuid::new_v4(), progress: Progress::Driver, driver, ..record.clone() };
+    if let Some(origin) = machine.origin() {
+        record.host_options.auth_options = prepare::auth_options(context, name, &origin.names);
+    }
+    Ok(record)
 }
 
 /// Returns the machine's cluster membership. Fails unless the other members can keep the store running and readmit the
@@ -203,13 +217,14 @@ fn confirmed(name: &MachineName) -> Result<bool, Failure> {
 /// Takes the machine off its cluster, deletes its certificates, and replaces its record.
 fn retire(context: &Context, machine: &Machine, record: &Record) -> Result<(), Failure> {
     let name = &record.name;
-    if machine.record.host_options.cluster.is_some() {
-        leave::leave(context, slice::from_ref(name), Answer::Open)?;
+    if machine.record.host_options.cluster.is_some() || roster::listing(context, name).is_some() {
+        leave::take_out(context, slice::from_ref(name), Answer::Open, || Ok(()))?;
     }
     let (now, _lock) = locked(context, name)?;
     if now.record.id != machine.record.id {
         return Err(Failure::new(format!("another command has replaced `{name}` meanwhile")));
     }
+    roster::take_over(&now)?;
     for file in MEMBER.iter().chain(&["server.pem", "server-key.pem", files::KUBERNETES]) {
         remove_file(&machine.place.dir.join(file))?;
     }
@@ -228,7 +243,7 @@ fn remove_file(path: &Path) -> Result<(), Failure> {
 impl Reinstall {
     /// Builds the `create` command that completes the reinstallation. It needs no engine flags, because the engine's
     /// settings are in the machine's record.
-    fn for_create(&self, machine: &Machine, plan: &Plan) -> Result<Create, Failure> {
+    fn for_create(&self, context: &Context, record: &Record, plan: &Plan) -> Result<Create, Failure> {
         let membership = plan.membership.as_ref();
         let values = [
             ("metal-interface", self.metal_interface.clone()),
@@ -246,10 +261,10 @@ impl Reinstall {
         if self.metal_erase {
             flags.push("--metal-erase".into());
         }
-        let mut create = Create::from_words(&machine.record.driver_name, &self.name, &flags)?;
-        let stored = &machine.record.host_options.ignition;
+        let mut create = Create::from_words(&record.driver_name, &self.name, &flags)?;
+        let stored = &record.host_options.ignition;
         create.ignition =
-            self.ignition.clone().or((!stored.is_empty()).then(|| machine.place.store.join(stored)));
+            self.ignition.clone().or((!stored.is_empty()).then(|| context.store.root().join(stored)));
         Ok(create)
     }
 }

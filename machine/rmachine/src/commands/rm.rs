@@ -1,12 +1,13 @@
 //! `rmachine rm`: removes machines. With `-f`, it also removes the remains of broken machines.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::process::ExitCode;
 use std::sync::{Mutex, PoisonError};
 
 use clap::Args;
 use machine_cluster::keys::MEMBER;
 use machine_cluster::membership::{Departure, plan_departures, plan_forced_departures};
-use machine_cluster::{cluster, daemons, firewall, kubernetes, switch, turn};
+use machine_cluster::{cluster, daemons, firewall, kubernetes, roster, switch, turn};
 use machine_control::confirm::{Answer, ask};
 use machine_control::context::Context;
 use machine_control::drivers;
@@ -21,6 +22,7 @@ use machine_driver::Scope;
 use machine_store::{StoreError, write_atomic};
 use machine_types::MachineName;
 use machine_workstation::{autostart, socket};
+use uuid::Uuid;
 
 use crate::volumes::departure::{Action, DestroyVolumes, Request};
 
@@ -92,6 +94,8 @@ pub(super) fn remove_confirmed(context: &Context, name: &MachineName) -> Result<
 /// The plan for removing machines. Nothing changes until it is performed.
 struct Removal {
     machines: Vec<MachineName>,
+    /// The cluster and the id of each machine that a cluster lists, as a member or as a former member.
+    listings: BTreeMap<MachineName, (MachineName, Uuid)>,
     departures: Vec<Departure>,
     /// The errors for arguments that name nothing removable.
     errors: Vec<Failure>,
@@ -116,7 +120,9 @@ impl Removal {
         } else {
             plan_departures(context, clusters, &machines, answer)?
         };
-        Ok(Self { machines, departures, errors, force, erase: false })
+        let listing = |name: &MachineName| Some((name.clone(), roster::listing(context, name)?));
+        let listings = machines.iter().filter_map(listing).collect();
+        Ok(Self { machines, listings, departures, errors, force, erase: false })
     }
 
     /// Performs the removal. Returns the names of the machines whose servers may still exist at a provider.
@@ -141,10 +147,11 @@ impl Removal {
                 self.errors.push(Failure::new(still).hint(hint));
             }
         }
-        self.departures.iter().for_each(|departure| firewall::update(context, departure.cluster()));
+        let clusters: BTreeSet<_> = self.listings.values().map(|(cluster, _)| cluster).collect();
+        clusters.into_iter().for_each(|cluster| firewall::update(context, cluster));
         let left_over = Mutex::new(Vec::new());
         let removed = each(&self.machines, |name| {
-            let server = remove(context, name, self.force, self.erase)?;
+            let server = remove(context, name, self.listings.get(name), self.force, self.erase)?;
             left_over.lock().unwrap_or_else(PoisonError::into_inner).extend(server);
             Ok(())
         });
@@ -224,7 +231,7 @@ fn with_force_hint(failure: Failure, name: &MachineName) -> Failure {
 /// Checks that a computer can be erased. The check runs before any machine has left its cluster. With `force`, the
 /// computer need not answer.
 fn check_erase(context: &Context, name: &MachineName, force: bool) -> Result<(), Failure> {
-    let machine = Machine::load(context, name)?;
+    let machine = provider::original(Machine::load(context, name)?)?;
     let Some(metal) = machine.kind.bare_metal() else {
         let driver = &machine.record.driver_name;
         return Err(Failure::new(format!(
@@ -244,12 +251,13 @@ fn check_erase(context: &Context, name: &MachineName, force: bool) -> Result<(),
 fn remove(
     context: &Context,
     name: &MachineName,
+    listing: Option<&(MachineName, Uuid)>,
     force: bool,
     erase: bool,
 ) -> Result<Option<String>, Failure> {
     let mut left_over = None;
     let _lock = context.lock(name)?;
-    if let Err(failure) = remove_resources(context, name, erase) {
+    if let Err(failure) = remove_resources(context, name, listing.is_some(), erase) {
         if !force {
             return Err(with_force_hint(failure, name));
         }
@@ -276,6 +284,8 @@ fn remove(
             }
         }
     }
+    // Until now, the cluster has listed the machine, so that any administrator could finish an interrupted removal.
+    listing.map_or(Ok(()), |(cluster, id)| roster::request_removal(context, cluster, *id))?;
     keep_rotated_key(context, name)?;
     super::pxe::revoke_approval(context, name)?;
     socket::forget(context, name);
@@ -306,13 +316,19 @@ fn keep_rotated_key(context: &Context, name: &MachineName) -> Result<(), Failure
 }
 
 /// Stops a machine, and removes all of its resources that are outside its directory.
-fn remove_resources(context: &Context, name: &MachineName, erase: bool) -> Result<(), Failure> {
+fn remove_resources(
+    context: &Context,
+    name: &MachineName,
+    is_listed: bool,
+    erase: bool,
+) -> Result<(), Failure> {
     let dir = context.store.machine(name);
     if !context.store.has(name)? {
         drivers::kill_orphans(&dir);
         return Ok(());
     }
     let mut machine = match Machine::load(context, name) {
+        Ok(machine) if erase => provider::original(machine)?,
         Ok(machine) => provider::view(machine)?,
         Err(failure) => {
             drivers::kill_unrecorded(&dir)?;
@@ -327,7 +343,7 @@ fn remove_resources(context: &Context, name: &MachineName, erase: bool) -> Resul
     }
     // A host that outlives its record must not keep the cluster's keys.
     let lives_on = machine.kind.info().scope == Scope::Daemons || machine.kind.bare_metal().is_some();
-    if lives_on && (machine.is_created_elsewhere() || dir.join(MEMBER[0]).exists()) {
+    if lives_on && (is_listed && machine.can_be_provisioned() || dir.join(MEMBER[0]).exists()) {
         kubernetes::departure::uninstall(&machine);
         daemons::stop(&machine);
     }
@@ -340,9 +356,7 @@ fn remove_resources(context: &Context, name: &MachineName, erase: bool) -> Resul
 fn confirmed(context: &Context, args: &Rm) -> Result<bool, Failure> {
     eprintln!("About to remove {}", args.names.join(", "));
     let is_computer = |word: &String| {
-        known(word)
-            .and_then(|name| Machine::load(context, &name))
-            .is_ok_and(|it| it.kind.bare_metal().is_some())
+        known(word).and_then(|name| Machine::load(context, &name)).is_ok_and(|it| provider::is_computer(&it))
     };
     if !args.names.iter().all(is_computer) {
         eprintln!("WARNING: This action will delete both local reference and remote instance.");

@@ -8,6 +8,7 @@ mod resources;
 use std::process::ExitCode;
 
 use clap::Args;
+use machine_cluster::turn;
 use machine_control::context::Context;
 use machine_control::emulation::Change;
 use machine_control::failure::Failure;
@@ -86,9 +87,13 @@ pub(crate) fn run(context: &Context, args: &Set) -> Result<ExitCode, Failure> {
         }
         return Ok(ExitCode::SUCCESS);
     }
+    // The cluster has the engine's options, which another administrator may have changed.
+    let names = if args.engine.is_empty() { &[] } else { std::slice::from_ref(&name) };
+    let turns = turn::take_around(context, names, "set")?;
     let (mut machine, lock) = locked(context, &name)?;
     let waits_for_restart = change(context, &mut machine, args)?;
     drop(lock);
+    drop(turns);
     if args.restart {
         return restart_all(context, &[name], args.force.answer(), READY_LIMIT);
     }
@@ -122,7 +127,7 @@ fn change(context: &Context, machine: &mut Machine, args: &Set) -> Result<bool, 
         ports::lan::check(machine)?;
     }
     args.sleep_after.map_or(Ok(()), |delay| sleep::check(context, machine, delay))?;
-    let engine = args.engine.check(machine, args.force.answer())?;
+    let engine = args.engine.check(context, machine, args.force.answer())?;
     let emulation =
         args.emulate.map(|is_wanted| Change::for_running(context, machine, is_wanted)).transpose()?;
 

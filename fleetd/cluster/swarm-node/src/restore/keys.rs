@@ -11,6 +11,10 @@ pub const ORIGIN: &str = "/_rmachine/cluster/origin";
 pub const UNFINISHED: &str = "/_coreos.com/fleet/admin/unfinished/";
 /// The key of the workstations' list of machines.
 pub const MACHINE_LIST: &str = "/_coreos.com/fleet/admin/machines";
+/// The prefix of the options with which each machine was created. Only administrators and managers can read it.
+pub const MACHINE_OPTIONS: &str = "/_rmachine/cluster/options/";
+/// The prefix of each machine's settings in the fleet, among them the [mark of its removal](removed_id).
+pub const SETTINGS: &str = "/_coreos.com/fleet/setting/";
 /// The `store_id` of a list of machines that a restore has carried over from the replaced store.
 pub const CARRIED_OVER: u64 = 0;
 
@@ -20,7 +24,6 @@ pub(super) const MEMBERS: &str = "/_coreos.com/fleet/join/member/";
 pub(super) const REVOKED: &str = "/_coreos.com/fleet/join/revoked/";
 pub(super) const APPLICATIONS: &str = "/_coreos.com/fleet/join/application/";
 pub(super) const ONLY_WORKERS: &str = "/_coreos.com/fleet/join/only-worker/";
-pub(super) const SETTINGS: &str = "/_coreos.com/fleet/setting/";
 pub(super) const NODES: &str = "/_rmachine/swarm/state/node/";
 pub(super) const HOMES: &str = "/_rmachine/swarm/state/home/";
 pub(super) const VOLUMES: &str = "/_rmachine/swarm/state/mesh/volume/";
@@ -76,6 +79,7 @@ pub(super) const TABLE: &[(&str, Rule)] = &[
     (CLOSED_PREFIXES, Rule::Both),
     ("/_rmachine/cluster/public/ssh-account/", Rule::Both),
     (MACHINE_LIST, Rule::Present),
+    (MACHINE_OPTIONS, Rule::Present),
     (UNFINISHED, Rule::Present),
     (ORIGIN, Rule::Present),
 ];
@@ -90,7 +94,8 @@ pub(super) fn removal_mark(id: &str) -> String {
 }
 
 /// Returns the machine that `key` marks as removed, if it is such a mark.
-pub(super) fn removed_id(key: &str) -> Option<&str> {
+#[must_use]
+pub fn removed_id(key: &str) -> Option<&str> {
     key.strip_prefix(SETTINGS)?.strip_suffix("/removed").filter(|id| !id.contains('/'))
 }
 

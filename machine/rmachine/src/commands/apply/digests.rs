@@ -2,27 +2,27 @@
 //! no record stores.
 //!
 //! When `apply` creates a machine, it hashes each option of the machine's entry in the cluster file, and saves the
-//! digests in the machine's directory. The workstation that created the machine publishes these digests in the
-//! cluster's store, together with the digests of the options in the machine's record. An option that has no digest gets
-//! a note in the plan.
+//! digests in the machine's directory. Other administrators get them, and the rest of the machine's options, through
+//! the cluster's roster. For release 0.5.0, and for drivers whose data the roster lacks, the creating workstation also
+//! publishes digests of all options. An option that has no digest gets a note in the plan.
 
 use std::collections::BTreeMap;
 
 use apply_core::Change;
 use apply_core::file::Group;
 use apply_core::file::flags::{self, Setting};
-use machine_cluster::applied::{Applied, MACHINES};
+use machine_cluster::applied::{Applied, DIGESTS_FILE, MACHINES};
 use machine_cluster::cluster;
 use machine_control::failure::Failure;
-use machine_control::joined::Membership;
+use machine_control::joined::{Membership, provider};
 use machine_control::machine::Machine;
+use machine_pxe::Mac;
 use machine_types::MachineName;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use sha2::{Digest as _, Sha256};
 
 use super::{Run, options};
-use crate::commands::create::from_file::OPTIONS_FILE;
 
 /// Flags of `set` whose values are not in the record.
 const SETTABLE: [&str; 4] = ["emulate", "sleep-after", "ssh-agent", "workstation-settings"];
@@ -64,10 +64,12 @@ fn desired_values<'a>(run: &Run<'a>, name: &MachineName) -> BTreeMap<&'a str, &'
     values
 }
 
-/// Returns whether a machine's entry names the computer that the machine was installed on. Returns `None` if the entry
-/// or the machine's record names no computer.
+/// Returns whether a machine's entry names the computer that the machine is on. Returns `None` if the entry
+/// names no computer, or the machine's cards are unknown.
 pub(super) fn is_same_computer(run: &Run<'_>, machine: &Machine) -> Option<bool> {
-    options::has_card(&machine.record.driver, desired_values(run, &machine.record.name).get(COMPUTER)?)
+    let mac: Mac = desired_values(run, &machine.record.name).get(COMPUTER)?.parse().ok()?;
+    let cards = machine_store::cards::of(&machine.place.dir, &machine.record.driver);
+    (!cards.is_empty()).then(|| cards.contains(&mac.to_string()))
 }
 
 /// Returns the digests of a machine's current options. `published` holds the values stored below [`MACHINES`].
@@ -79,10 +81,20 @@ pub(super) fn observed(
     published: &BTreeMap<String, String>,
 ) -> Result<Observed, Failure> {
     let member = Membership::of(&machine.record);
+    // Without the provider's variables, the published digests still allow a comparison.
+    let original = provider::with_options(run.context, machine).ok().flatten();
+    let machine = original.as_ref().unwrap_or(machine);
     let (mut found, is_complete) = match &member {
-        Some(member) => of_other(member, published.get(&machine.record.id.to_string())),
-        None => of_own(machine, lacks_image)?,
+        Some(member) if machine.driver.has_own_engine() => {
+            of_other(member, published.get(&machine.record.id.to_string()))
+        }
+        _ => of_own(machine, lacks_image)?,
     };
+    if member.is_some() {
+        // Only the creating workstation records these.
+        let local = found.iter_mut().filter(|(key, _)| SETTABLE.contains(&key.as_str()));
+        local.for_each(|(_, (_, change))| *change = Change::Elsewhere);
+    }
     let stored = options::stored_flags(machine);
     for (key, wanted) in desired(run, &machine.record.name) {
         let is_met = group.setting(&key).is_some_and(|setting| {
@@ -112,7 +124,7 @@ pub(super) fn update(run: &Run<'_>, name: &MachineName, keys: &[String]) -> Resu
     let machine = Machine::load(run.context, name)?;
     let Some(mut digests) = created_with(&machine) else { return Ok(()) };
     digests.extend(desired(run, name).into_iter().filter(|(key, _)| keys.contains(key)));
-    let path = machine.place.dir.join(OPTIONS_FILE);
+    let path = machine.place.dir.join(DIGESTS_FILE);
     Ok(machine_store::write_atomic(&path, json!(digests).to_string().as_bytes(), 0o600)?)
 }
 
@@ -129,7 +141,7 @@ pub(super) fn publish(run: &Run<'_>) -> Result<(), Failure> {
         let Some(id) = member.machine.map(|id| id.to_string()) else { continue };
         let present = stored.remove(&id);
         let Ok(machine) = Machine::load(run.context, name) else { continue };
-        if Membership::of(&machine.record).is_some() {
+        if machine.driver.has_own_engine() {
             continue;
         }
         let text = Some(json!(for_others(&machine)?).to_string());
@@ -192,7 +204,7 @@ fn of_other(member: &Membership, text: Option<&String>) -> (Observed, bool) {
 }
 
 fn created_with(machine: &Machine) -> Option<Digests> {
-    serde_json::from_slice(&std::fs::read(machine.place.dir.join(OPTIONS_FILE)).ok()?).ok()
+    serde_json::from_slice(&std::fs::read(machine.place.dir.join(DIGESTS_FILE)).ok()?).ok()
 }
 
 fn change_of(key: &str) -> Change {

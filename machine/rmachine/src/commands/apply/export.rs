@@ -11,9 +11,10 @@ use apply_core::{ObservedMachine, Role};
 use clap::Args;
 use fleet_unit::TargetState;
 use machine_cluster::kv::Kv;
-use machine_cluster::{addresses, backups, cluster, joined, kubernetes, quorum, users};
+use machine_cluster::{addresses, backups, cluster, kubernetes, quorum, users};
 use machine_control::context::Context;
 use machine_control::failure::Failure;
+use machine_control::joined::provider;
 use machine_control::machine::Machine;
 use machine_kubernetes::{Network, Settings};
 use machine_types::MachineName;
@@ -106,11 +107,12 @@ fn machine_lines(
             let pairs = found.labels.iter().map(|(key, value)| format!("{}: {}", scalar(key), scalar(value)));
             keys.push(format!("labels: {{ {} }}", pairs.collect::<Vec<_>>().join(", ")));
         }
-        if observe::has_record(context, &found.name)? && joined::membership_of(context, &found.name).is_none()
-        {
-            keys.extend(option_lines(&Machine::load(context, &found.name)?, files)?);
-        } else {
-            keys.push(format!("driver: {JOINED}"));
+        let machine = observe::has_record(context, &found.name)?.then(|| Machine::load(context, &found.name));
+        let original =
+            machine.transpose()?.and_then(|it| provider::with_options(context, &it).ok().flatten());
+        match original {
+            Some(machine) => keys.extend(option_lines(&machine, files)?),
+            None => keys.push(format!("driver: {JOINED}")),
         }
         match entries.iter_mut().find(|(others, _)| *others == keys) {
             Some((_, names)) => names.push(found.name),

@@ -206,7 +206,9 @@ fn state(context: &Context, record: &Cluster, name: &MachineName) -> Result<Stat
         return Ok(State::Unfinished);
     }
     let Some(member) = member else { return Ok(State::Departed) };
-    let can_start = machine.kind.info().scope == Scope::Machine || provider::is_shared(&machine);
+    let can_start = machine.kind.info().scope == Scope::Machine
+        || provider::is_shared(&machine)
+        || provider::is_computer(&machine);
     Ok(match machine.state(STATE_TIMEOUT) {
         Ok(Power::Running) if power::lost_its_switch(context, &machine) => State::Stopped,
         Ok(Power::Running) if member.complete || member.worker => State::Running,

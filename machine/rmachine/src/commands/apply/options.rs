@@ -20,7 +20,6 @@ use machine_control::ssh::shell;
 use machine_core::resources::Resources;
 use machine_core::size;
 use machine_driver::{Scope, Sizing};
-use machine_pxe::Mac;
 use serde_json::Value;
 
 use super::host::{self, flags_of};
@@ -148,15 +147,6 @@ pub(super) fn has_own_linux(machine: &Machine) -> bool {
     may_have && shell(machine).is_ok_and(|login| machine_provision::has_daemons(&login))
 }
 
-/// Returns whether the computer in a `metal` driver's data has a network card with the address `mac`. Returns `None` if
-/// the data lists no cards, or if `mac` is not a valid address.
-pub(super) fn has_card(data: &Value, mac: &str) -> Option<bool> {
-    let mac: Mac = mac.parse().ok()?;
-    let cards = data["MACAddresses"].as_array()?.iter().chain([&data["MACAddress"]]);
-    let cards: Vec<Mac> = cards.filter_map(|card| card.as_str()?.parse().ok()).collect();
-    (!cards.is_empty()).then(|| cards.contains(&mac))
-}
-
 /// Returns the config that the user supplied when creating the machine, as Ignition JSON, or `None` if the user
 /// supplied no config.
 pub(super) fn config(machine: &Machine) -> Result<Option<String>, Failure> {
@@ -235,21 +225,4 @@ fn numbers(resources: Resources) -> [u64; 3] {
 /// Normalises a number as a flag would parse it, so that `+016` becomes `16`.
 fn plain_number(text: String) -> String {
     text.parse::<u64>().map_or(text, |number| number.to_string())
-}
-
-#[cfg(test)]
-mod tests {
-    use serde_json::json;
-
-    use super::has_card;
-
-    #[test]
-    fn any_of_its_cards_names_a_computer() {
-        let cards = ["52:54:00:00:00:0a", "52:54:00:00:00:0b"];
-        let data = json!({ "MACAddress": cards[0], "MACAddresses": cards });
-        assert_eq!(has_card(&data, "52:54:00:00:00:0B"), Some(true));
-        assert_eq!(has_card(&data, "52:54:00:00:00:0c"), Some(false));
-        assert_eq!(has_card(&json!({ "MACAddresses": [] }), cards[0]), None);
-        assert_eq!(has_card(&json!({ "MACAddress": cards[1] }), cards[0]), None);
-    }
 }

@@ -8,6 +8,7 @@ use apply_core::Role;
 use apply_core::file::{File, Group};
 use hostos_api::Arch;
 use hostos_api::manifest::Flavor;
+use machine_cluster::applied::DIGESTS_FILE;
 use machine_control::context::Context;
 use machine_control::failure::Failure;
 use machine_control::{drivers, machine};
@@ -20,9 +21,6 @@ use super::workstation::ThisWorkstation;
 use super::{Create, kubernetes, prepare};
 use crate::image;
 
-/// The file that holds the option digests of a machine that `apply` created, in that machine's directory.
-pub(crate) const OPTIONS_FILE: &str = "applied.json";
-
 #[derive(Debug, Default)]
 pub(crate) struct FromFile {
     /// All machine names of the entry, including machines that already exist.
@@ -30,7 +28,7 @@ pub(crate) struct FromFile {
     release: Option<String>,
     /// Whether a later step installs Kubernetes.
     has_kubernetes: bool,
-    /// The content of each machine's [`OPTIONS_FILE`].
+    /// The content of each machine's [`DIGESTS_FILE`].
     pub(crate) options: BTreeMap<MachineName, String>,
 }
 
@@ -38,7 +36,7 @@ impl FromFile {
     /// Saves a machine's option digests, unless they were saved before. A resumed create therefore keeps the digests of
     /// the options with which it began.
     pub(super) fn save_options(&self, machine: &machine::Machine) -> Result<(), Failure> {
-        let path = machine.place.dir.join(OPTIONS_FILE);
+        let path = machine.place.dir.join(DIGESTS_FILE);
         if let Some(text) = self.options.get(&machine.record.name)
             && !path.exists()
         {

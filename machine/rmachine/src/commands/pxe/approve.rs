@@ -19,6 +19,7 @@ const TURN: u64 = 30;
 pub(super) fn approve(context: &Context, args: &Approve) -> Result<ExitCode, Failure> {
     let cluster = only_cluster(context, args.cluster.cluster.as_ref())?;
     let path = inventory_file(context, &cluster);
+    crate::named::refresh(context);
     if let Some(owner) = super::host::installed_as(context, args.mac) {
         return Err(Failure::new(format!("{} is machine `{owner}`, which boots from its disk", args.mac))
             .hint(format!("remove it first with `rmachine rm {owner}`")));

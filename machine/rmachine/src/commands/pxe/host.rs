@@ -129,13 +129,9 @@ impl Host for ClusterHost {
     }
 }
 
-/// Returns the machine that the driver `metal` has installed on the computer with this network card.
+/// Returns the machine that is installed on the computer with this network card.
 pub(super) fn installed_as(context: &Context, mac: Mac) -> Option<MachineName> {
-    let card = Value::from(mac.to_string());
-    let has_card = |data: &Value| data["MACAddresses"].as_array().is_some_and(|cards| cards.contains(&card));
-    let mut records =
-        context.store.names().ok()?.into_iter().filter_map(|name| context.store.load(&name).ok());
-    records.find(|record| record.driver_name == "metal" && has_card(&record.driver)).map(|record| record.name)
+    machine_store::cards::owners(&context.store).ok()?.remove(&mac.to_string())
 }
 
 /// Returns the machine's name in the cluster or, if it is not a member yet, the name that it will get.

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use hostos_api::Arch;
 use hostos_api::manifest::Flavor;
@@ -31,10 +31,14 @@ const HOST: u8 = 2;
 /// The address ranges, given by their last byte, for machines that await approval. Members use the addresses between
 /// these two ranges.
 const WAITING: [RangeInclusive<u8>; 2] = [3..=9, 251..=254];
+const REFRESH_INTERVAL: Duration = Duration::from_secs(20);
 
 /// Serves until Ctrl-C or until `stop` is set.
 pub(super) fn serve(context: &Context, args: &Serve, stop: &AtomicBool) -> Result<ExitCode, Failure> {
     let name = only_cluster(context, args.cluster.cluster.as_ref())?;
+    if args.listen.is_some() {
+        crate::named::refresh(context);
+    }
     let kept = cluster::load(context, &name)?;
     let groups = groups(args)?;
     let subnet = match args.listen {
@@ -95,6 +99,7 @@ pub(super) fn serve(context: &Context, args: &Serve, stop: &AtomicBool) -> Resul
         scope.spawn(|| report_progress(context, &name, stop));
         let served = match &sockets {
             Some(sockets) => {
+                scope.spawn(|| follow_machines(context, stop));
                 eprintln!("serving machines of cluster {name} on {server}");
                 sockets.serve(&site, stop);
                 Ok(())
@@ -105,6 +110,18 @@ pub(super) fn serve(context: &Context, args: &Serve, stop: &AtomicBool) -> Resul
         served
     })?;
     Ok(ExitCode::SUCCESS)
+}
+
+/// Keeps learning of the computers that other administrators install, so that the server leaves them alone.
+fn follow_machines(context: &Context, stop: &AtomicBool) {
+    let mut refreshed = Instant::now();
+    while !stop.load(Ordering::SeqCst) {
+        thread::sleep(Duration::from_millis(100));
+        if refreshed.elapsed() >= REFRESH_INTERVAL {
+            crate::named::refresh(context);
+            refreshed = Instant::now();
+        }
+    }
 }
 
 fn groups(args: &Serve) -> Result<Groups, Failure> {

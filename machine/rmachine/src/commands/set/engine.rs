@@ -7,8 +7,10 @@ use std::time::Duration;
 use clap::Args;
 use engine_options::{Kind, by_flag};
 use machine_control::confirm::Answer;
+use machine_control::context::Context;
 use machine_control::failure::Failure;
 use machine_control::ignition;
+use machine_control::joined::provider;
 use machine_control::machine::{Machine, paused};
 use machine_types::{EngineOptions, State};
 use machine_workstation::settings::without_password;
@@ -59,18 +61,29 @@ impl EngineFlags {
     }
 
     /// Validates the engine flags, and returns the changes to write to the machine, if any were requested.
-    pub(super) fn check(&self, machine: &Machine, answer: Answer) -> Result<Option<Plan>, Failure> {
+    pub(super) fn check(
+        &self,
+        context: &Context,
+        machine: &Machine,
+        answer: Answer,
+    ) -> Result<Option<Plan>, Failure> {
         if self.is_empty() {
             return Ok(None);
         }
         let name = &machine.record.name;
-        if machine.driver.has_own_engine() {
-            return Err(Failure::new(format!("rmachine did not install the engine of `{name}`"))
-                .hint("change /etc/docker/daemon.json on that host"));
-        }
+        let original = provider::with_options(context, machine)?.filter(|it| !it.driver.has_own_engine());
+        let Some(original) = original else {
+            return Err(if machine.can_be_provisioned() {
+                Failure::new(format!("the cluster lacks the options with which `{name}` was created"))
+                    .hint("run this on the workstation that created it")
+            } else {
+                Failure::new(format!("rmachine did not install the engine of `{name}`"))
+                    .hint("change /etc/docker/daemon.json on that host")
+            });
+        };
         let options = self.applied_to(machine.record.host_options.engine_options.clone())?;
         let extra = ignition::stored(machine)?;
-        check_options(&machine.record.driver_name, &options, extra.as_ref())?;
+        check_options(&original.record.driver_name, &options, extra.as_ref())?;
         refuse_overridden(&self.engine_opt, extra.as_ref())?;
         match machine.state(STATE_LIMIT)? {
             State::Stopped => Err(Failure::new(format!(
@@ -79,7 +92,7 @@ impl EngineFlags {
             .hint(format!("start it with `rmachine start {name}`"))),
             State::Paused => Err(paused(name)),
             // Proceed even if the engine has failed, because the new settings may repair it.
-            _ => Plan::new(machine, options, extra.as_ref(), answer).map(Some),
+            _ => Plan::new(machine, &original, options, extra.as_ref(), answer).map(Some),
         }
     }
 

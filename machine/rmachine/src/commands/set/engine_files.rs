@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use hostos_config::Config;
+use machine_cluster::roster::{self, Change};
 use machine_control::confirm::{Answer, or_refuse};
 use machine_control::context::Context;
 use machine_control::engine::{self, wait_until_reachable};
@@ -45,9 +46,10 @@ struct File {
 
 impl Plan {
     /// Reads the machine's present engine settings, which the user may have edited on the machine, and validates the
-    /// settings that would result from the change.
+    /// settings that would result from the change. `original` is the machine with the driver that created it.
     pub(super) fn new(
         machine: &Machine,
+        original: &Machine,
         options: EngineOptions,
         extra: Option<&Config>,
         answer: Answer,
@@ -68,8 +70,8 @@ impl Plan {
                 Failure::because(format!("{path} on the machine is not valid"), &error)
                     .hint(format!("write it again with `rmachine provision {}`", machine.record.name))
             })?;
-        let old = engine_settings_with(machine, &machine.record.host_options.engine_options, extra)?;
-        let new = engine_settings_with(machine, &options, extra)?;
+        let old = engine_settings_with(original, &machine.record.host_options.engine_options, extra)?;
+        let new = engine_settings_with(original, &options, extra)?;
         let after = changed(before.clone(), &old, &new);
         let before = Value::Object(before);
         let parsed = engine_options::parse(after.to_string().as_bytes());
@@ -109,6 +111,7 @@ impl Plan {
         }
         machine.record.host_options.engine_options = self.options;
         context.store.save(&machine.record)?;
+        roster::request(context, machine, Change::Options)?;
         let state =
             if self.files.is_empty() { "has these settings already" } else { "runs with the new settings" };
         eprintln!("the engine of {} {state}", machine.record.name);

@@ -199,7 +199,7 @@ fn a_job_applies_the_file_with_nothing_but_its_token() {
     apply(&cloud, "", "add unit main.service; add stack shop");
 
     edit(&cloud, "s/role: worker/&, engine-label: [east=1]/");
-    cloud.prints("! rmachine apply -y git/cluster.yaml", "cannot change engine-label of w from here");
+    apply(&cloud, "", "change engine-label of w");
     cloud.ok("printf 'variant: fcos\\nversion: 1.5.0\\n' > git/host.bu");
     edit(&cloud, "s/role: worker/&, ignition: host.bu/");
     let output = apply(&cloud, "--prune", "remove machine w to change its ignition; create worker w");

@@ -4,6 +4,7 @@
 mod access;
 mod apply;
 mod backups;
+mod computers;
 mod drains;
 mod guides;
 mod hetzner;

@@ -4,8 +4,10 @@ use super::rig::Cloud;
 
 const ADDRESSES: &str = "for name in a b c d; do rmachine ip $name; done | xargs";
 const HEALTHY: &str = "rmachine status --cluster home";
-/// The user data that renames the login user to `core`, as on our image.
-const USER_DATA: &str = "sed -i s/^ubuntu/core/ /etc/passwd /etc/shadow /etc/sudoers";
+/// The user data that renames the login user to `core`, as on our image. It also shows the host its own network card
+/// in place of this computer's.
+const USER_DATA: &str = "mkdir /run/sys; mount -t sysfs sys /run/sys; mount -t tmpfs net /sys/class/net
+    ln -s /run/sys/class/net/eth0 /sys/class/net/; sed -i s/^ubuntu/core/ /etc/passwd /etc/shadow /etc/sudoers";
 
 #[test]
 #[ignore = "needs root and moto: `cargo xtask test` provides for it"]
@@ -69,8 +71,8 @@ fn the_workstation_follows_its_machines_to_new_addresses() {
     each_machine_answers(&cloud);
 }
 
-/// Starts a host at 10.7.0.N for each pair of a name and N. The user `core` on each host accepts the ssh key in the
-/// workstation's file `key`.
+/// Starts a host at 10.7.0.N, with the card 52:54:00:00:00:0N, for each pair of a name and N. The user `core` on each
+/// host accepts the ssh key in the workstation's file `key`.
 pub(super) fn start_hosts(cloud: &Cloud, hosts: &[(&str, u8)]) {
     cloud.ok("ssh-keygen -q -t ed25519 -N '' -f key");
     cloud.configure("ip link add lan up type bridge; ip address add 10.7.0.254/24 dev lan");
@@ -78,7 +80,8 @@ pub(super) fn start_hosts(cloud: &Cloud, hosts: &[(&str, u8)]) {
         cloud.configure(&format!(
             "cd {}; cp home/key.pub {name}.pub; echo '{USER_DATA}' > {name}.data
             ip netns add {name}; ip link add port-{name} up master lan type veth peer name eth0 netns {name}
-            ip -n {name} link set lo up; ip -n {name} link set eth0 up; ip -n {name} address add 10.7.0.{host}/24 dev eth0
+            ip -n {name} link set lo up; ip -n {name} link set eth0 address 52:54:00:00:00:0{host} up
+            ip -n {name} address add 10.7.0.{host}/24 dev eth0
             REFERENCES='{}' setsid -f nsenter --net=/run/netns/{name} unshare --mount --uts --pid --fork --mount-proc \
                 sh -e '{}/tests/it/drivers/moto/host.sh' {name}",
             cloud.path("").display(),
@@ -108,6 +111,7 @@ fn create_cluster(cloud: &Cloud) {
         "sed -i '/DriverName/s/generic/metal/' .rmachine/machines/a/config.json; rmachine ls | grep metal",
     );
     // Delete the worker's records, so that it appears to have joined by itself.
+    cloud.ok("rmachine kvctl del /_coreos.com/fleet/admin/machines");
     let path = cloud.path("home/.rmachine/clusters/home/cluster.json");
     let mut record: serde_json::Value = serde_json::from_slice(&std::fs::read(&path).unwrap()).unwrap();
     record["members"].as_object_mut().unwrap().remove("d");

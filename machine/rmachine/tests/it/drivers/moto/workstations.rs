@@ -134,7 +134,12 @@ fn a_second_workstation_replaces_upgrades_restores_and_rotates_without_the_first
     cloud.eventually("rmachine -s stolen ssh a true; rmachine -s stolen version a");
     cloud.ok("rmachine -s stolen kill -f a; rmachine -s stolen start a");
     cloud.eventually("rmachine status --cluster prod");
-    cloud.prints("! rmachine -s stolen cluster leave -f a", "no longer accepts the keys");
+    cloud.prints("rmachine -s stolen cluster leave -f a", "only this workstation can log in");
+    lists(&cloud, ".rmachine", "c");
+    cloud.ok(
+        "rmachine -s stolen ssh a sudo test ! -e /var/lib/fleet/tls; rmachine -s stolen cluster join prod a",
+    );
+    lists(&cloud, ".rmachine", "a c");
     cloud.prints("! rmachine -s stolen cluster rm -f prod", "`rmachine cluster logout prod`");
     cloud.prints("rmachine -s stolen cluster rm prod", "logged out");
     assert_eq!(cloud.ok("ls stolen/clusters/prod"), "former-cas");
@@ -185,6 +190,12 @@ fn a_colleague_controls_the_machines(cloud: &Cloud) {
     }
     cloud.ok("rmachine cluster start prod");
     assert_eq!(cloud.ok("rmachine -s first status w"), "Running");
+
+    cloud.ok("rmachine set w --engine-label rack=1; rmachine -s first set w --engine-label zone=a");
+    cloud.ok("rmachine set w --engine-label-rm rack");
+    let labels = cloud.ok("rmachine ssh w \"docker info --format '{{json .Labels}}'\"");
+    assert!(labels.contains("zone=a") && !labels.contains("rack") && !labels.contains("joined"), "{labels}");
+    cloud.ok("rmachine cluster export prod ours; rmachine -s first cluster export prod theirs; diff -r ours theirs");
 
     let certificate = "rmachine ssh a sudo cat /var/lib/fleet/tls/cert.pem";
     let read = || {
@@ -259,10 +270,10 @@ fn only_destroy_destroys(cloud: &Cloud) {
             r#"rmachine kvctl put {list} "$(rmachine kvctl get --print-value-only {list} | sed 's/"{from}"/"{to}"/g')""#
         ));
     };
-    rename("hetzner", "proxmox");
-    cloud.prints("! rmachine cluster rm --destroy -f prod", "created `w` with the driver `proxmox`");
+    rename("hetzner", "plugin");
+    cloud.prints("! rmachine cluster rm --destroy -f prod", "created `w` with the driver `plugin`");
     cloud.prints("! rmachine rm -y w", "only that one can delete it");
-    rename("proxmox", "hetzner");
+    rename("plugin", "hetzner");
     assert_eq!(count(cloud, "servers"), before);
     cloud.ok("rmachine status --cluster prod");
 
@@ -294,35 +305,11 @@ fn adopted_hosts_outlive_a_destroyed_cluster_without_its_keys() {
     }
     cloud.ok("rmachine cluster login $(rmachine -s first cluster user add prod ops --role admin)");
     cloud.eventually("rmachine ssh a true; rmachine ssh v true; rmachine ssh w true");
-    a_colleague_wakes_a_computer(&cloud);
     cloud.ok("rmachine rm -y v");
     cloud.prints("echo y | rmachine cluster rm --destroy prod", "w keeps running with its data");
     for (name, _) in hosts {
         cloud.ok(&format!("rmachine -s first ssh {name} sudo test ! -e /var/lib/fleet/tls"));
     }
-}
-
-/// Turns `w` into a `metal` machine, whose host gets its address back when it sees a Wake-on-LAN packet.
-fn a_colleague_wakes_a_computer(cloud: &Cloud) {
-    const CARD: &str = "import socket
-card = socket.socket(socket.AF_PACKET, socket.SOCK_RAW, socket.htons(3))
-open('/run/listening', 'w')
-while bytes.fromhex('525400000003') * 16 not in card.recv(2000): pass";
-    let path = cloud.path("home/first/machines/w/config.json");
-    let mut record: serde_json::Value = serde_json::from_slice(&std::fs::read(&path).unwrap()).unwrap();
-    record["DriverName"] = "metal".into();
-    record["Driver"]["MACAddress"] = "52:54:00:00:00:03".into();
-    std::fs::write(path, record.to_string()).unwrap();
-    cloud.ok("rmachine -s first status --cluster prod");
-    std::fs::write(cloud.path("card.py"), CARD).unwrap();
-    cloud.configure(&format!(
-        "ip -n w address flush eth0
-        setsid -f nsenter --net=/run/netns/w sh -ec 'python3 {}; ip address add 10.7.0.3/24 dev eth0'",
-        cloud.path("card.py").display()
-    ));
-    cloud.eventually("test -e /run/listening");
-    cloud.prints("! rmachine status --cluster prod", "`w` is stopped: start it with `rmachine start w`");
-    cloud.ok("rmachine start w; rmachine ssh w true");
 }
 
 /// Counts the resources of one kind at Hetzner.

@@ -37,7 +37,9 @@ fn a_restore_revives_nothing_that_a_colleague_revoked_if_the_stores_are_stopped_
     let on_managers =
         |command: &str| cloud.ok(&format!("for host in a b; do rmachine ssh $host sudo {command}; done"));
     on_managers("systemctl stop fleet kv");
-    RESTORE.repeat(&cloud, FIRST);
+    cloud.ok("rmachine ssh b sudo truncate -s 9 /var/lib/fleet/tls/users.json");
+    cloud.prints(&format!("rmachine {}", RESTORE.command), "users.json on `b` cannot be read");
+    RESTORE.wait_for_outcome(&cloud, FIRST);
 
     on_managers("systemctl stop fleet kv");
     on_managers("rm -r /var/lib/kv/member/wal /var/lib/kv/member/state");
@@ -57,7 +59,11 @@ fn a_second_recovery_takes_the_newest_data_and_not_what_the_first_left() {
     };
     stop("b c");
     assert!(cloud.interrupt(story.command, Cut::kill_at(DELIVERED)));
-    cloud.ok("rmachine cluster recover -f prod; rmachine cluster join prod b c");
+    cloud.ok("rmachine cluster recover -f prod");
+    // The other administrator knows the former managers too. A manager that returns keeps its backups.
+    cloud.ok("rmachine ssh c sudo mkdir -p /var/lib/fleet/backups; rmachine ssh c sudo touch /var/lib/fleet/backups/20200101T000000Z.db");
+    cloud.ok("rmachine -s second status --cluster prod; rmachine -s second cluster join prod b; rmachine cluster join prod c");
+    cloud.ok("rmachine ssh c sudo test -e /var/lib/fleet/backups/20200101T000000Z.db");
     stop("a");
     cloud.eventually("rmachine kvctl put key newer");
     stop("b c");

@@ -116,6 +116,23 @@ fn a_colleague_sees_and_finishes_a_rotation() {
     cloud.prints("! rmachine cluster rotate prod", "to go ahead");
 }
 
+#[test]
+#[ignore = "needs root: `cargo xtask test` provides for it"]
+fn a_colleague_deletes_the_server_of_an_interrupted_removal() {
+    let story = stories::REMOVE;
+    let Some(cloud) = story.start() else { return };
+    assert!(
+        cloud.interrupt(story.command, Cut { signal: Signal::Interrupt, ..Cut::kill_at("members changed") })
+    );
+    let servers = "curl -sS -H 'Authorization: Bearer t' $HCLOUD_ENDPOINT/servers?name=c";
+    cloud.prints(servers, "203.0.113.");
+    cloud.prints("rmachine -s second status --cluster prod", "`c` was removed from cluster `prod`");
+    cloud.ok("rmachine -s second rm -y c");
+    assert!(!cloud.ok(servers).contains("203.0.113."));
+    story.wait_for_outcome(&cloud, SECOND);
+    cloud.ok("! rmachine kvctl get /_coreos.com/fleet/admin/machines | grep former");
+}
+
 macro_rules! at_every_step {
     ($($name:ident: $story:expr,)*) => {
         mod at_every_step {$(
