@@ -1,6 +1,7 @@
 //! Three machines go from the previous release to this build, one after another, under load.
 
 mod swarm;
+mod volumes;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};

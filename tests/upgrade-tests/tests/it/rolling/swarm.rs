@@ -97,12 +97,12 @@ fn until_serving(nodes: &[Node]) {
     }
 }
 
-fn old_node(lab: &Lab, links: &Path, previous: &Path) -> Node {
+pub(super) fn old_node(lab: &Lab, links: &Path, previous: &Path) -> Node {
     link_daemons(links, previous);
     lab.node_of(&links.join("engined"))
 }
 
-fn link_daemons(links: &Path, programs: &Path) {
+pub(super) fn link_daemons(links: &Path, programs: &Path) {
     for daemon in DAEMONS {
         symlink(programs.join(daemon), links.join("new")).unwrap();
         std::fs::rename(links.join("new"), links.join(daemon)).unwrap();
