@@ -10,7 +10,7 @@ use swarm_api::Timestamp;
 use swarm_api::volumes::{Condition, Origin, Volume};
 
 use super::policy::{self, Policy, Sharing};
-use super::upkeep::{Adoption, hostname, is_global};
+use super::upkeep::{Adoption, hostname, is_global, is_transferring};
 use super::{Records, mounts, transfers};
 use crate::homes::{self, Homes, Location};
 use crate::placement::Constraint;
@@ -86,10 +86,9 @@ impl Locator<'_, '_> {
         if let Some(home) = home {
             ties.entry(home.machine.clone()).or_default().extend(home.names().cloned());
         }
-        if Policy::of(&service.spec).waits() {
-            for volume in &anonymous {
-                ties.entry(volume.machine.clone()).or_default().insert(volume.name.clone());
-            }
+        let waits = Policy::of(&service.spec).waits();
+        for volume in anonymous.iter().filter(|volume| waits || is_transferring(volume)) {
+            ties.entry(volume.machine.clone()).or_default().insert(volume.name.clone());
         }
         if Sharing::of(&service.spec) == Sharing::Cluster {
             for name in named.iter().filter(|name| home.is_none_or(|it| !it.names().any(|own| own == *name)))

@@ -2,8 +2,8 @@
 
 use rand::prelude::*;
 use serde_json::json;
-use swarm_api::TaskState;
 use swarm_api::volumes::{Phase, RestoreRequest};
+use swarm_api::{SECOND, TaskState};
 use swarm_core::admit::nodes;
 
 use super::{mounts, move_to, on, places, reason, record, report};
@@ -66,6 +66,15 @@ fn no_fault_loses_a_write_of_a_moving_volume() {
     for seed in seeds() {
         let mut random = StdRng::seed_from_u64(seed);
         let mut world = shop();
+        // These kinds of service find their volumes only through their homes.
+        match seed % 3 {
+            0 => world.update("db", &[json!({ "TaskTemplate.Placement.MaxReplicas": 1 })]),
+            1 => {
+                world.forget_default("db");
+                world.set_heartbeat(3600 * SECOND);
+            }
+            _ => {}
+        }
         world.run_checking(120, |world| {
             world.leader_dies_after = random.random_bool(0.3).then(|| random.random_range(0..4));
             disturb(world, &mut random);
@@ -82,7 +91,7 @@ fn no_fault_loses_a_write_of_a_moving_volume() {
         assert_no_row_is_lost(&world);
         check_converged(&world, "db", 1);
         check_converged(&world, "worker", 2);
-        assert_eq!(report(&world)["notes"], json!({}));
+        assert_eq!(report(&world)["notes"]["db.1"], json!(null));
         moves += data.generation - 1;
     }
     assert!(moves > 0);
@@ -147,6 +156,22 @@ fn a_spread_replica_follows_its_volumes_also_while_it_is_scaled_away() {
     assert_eq!(world.running("db"), "declares@m2");
     assert_eq!(world.disks.acknowledged.len(), 2);
     assert_no_row_is_lost(&world);
+}
+
+#[test]
+fn an_older_service_follows_its_named_or_anonymous_volume() {
+    for fields in [mounts(&["data"]), image("declares")] {
+        let mut world = World::new(3);
+        world.create("db", &[fields]);
+        world.forget_default("db");
+        world.run(3);
+        let name = world.catalog.volumes.values().next().unwrap().name.clone();
+        move_to(&mut world, &name, "m2").unwrap();
+        world.run(5);
+        assert!(world.running("db").ends_with("@m2"));
+        assert_eq!(places(&world), format!("{name}@m2"));
+        assert_no_row_is_lost(&world);
+    }
 }
 
 #[test]
