@@ -204,6 +204,10 @@ impl Volumes {
         check_options(&wanted)?;
         let mut all = self.table();
         let reference = container.clone().map(|container| (wanted.name.clone(), container));
+        // The new directory has no mark, so the cluster does not take it for the deleted one.
+        if all.claim(&wanted.name).is_some() && cluster::is_deleted(&self.root.join(&wanted.name)) {
+            all.entries.remove(&wanted.name);
+        }
         if let Some(there) = all.entries.get_mut(&wanted.name) {
             if there.created_for != container {
                 there.created_for = None;

@@ -55,12 +55,16 @@ impl Volumes {
         all.claim(name).map(|claim| claim.users.clone()).unwrap_or_default()
     }
 
-    /// Lists the volumes that have a name or a claim, or are among `also`. Blocking.
+    /// Lists the volumes that have a name or a claim, or are among `also`. A claimed volume whose directory was deleted
+    /// behind the engine's back is left out. Blocking.
     pub fn holdings(&self, also: &BTreeSet<&str>) -> io::Result<Holdings> {
         let mut holdings = Holdings::default();
         let all = self.table();
         for (name, Entry { volume, claim, .. }) in &all.entries {
             if volume.anonymous && claim.is_none() && !also.contains(name.as_str()) {
+                continue;
+            }
+            if claim.is_some() && is_deleted(&self.data_dir(name)) {
                 continue;
             }
             let mut held = Held::default();
@@ -72,7 +76,7 @@ impl Volumes {
             holdings.volumes.insert(name.clone(), held);
         }
         // A removal is noted before it happens, and may have been interrupted.
-        let is_gone = |mark: &&Mark| holdings.volumes.values().all(|held| held.mark() != Some(*mark));
+        let is_gone = |mark: &&Mark| all.entries.keys().all(|name| all.mark(name) != Some(*mark));
         holdings.removed = all.removed.iter().filter(is_gone).cloned().collect();
         drop(all);
         holdings.staging = self.names_in(STAGING)?;
@@ -337,6 +341,10 @@ impl Table {
     fn mark(&self, name: &str) -> Option<&Mark> {
         self.claim(name).map(|claim| &claim.mark)
     }
+}
+
+pub(super) fn is_deleted(path: &Path) -> bool {
+    fs::symlink_metadata(path).is_err_and(|error| error.kind() == io::ErrorKind::NotFound)
 }
 
 /// Reads the claim in a volume's directory. With an unreadable claim, the volume counts as unmarked, so that the

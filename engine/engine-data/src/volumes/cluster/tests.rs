@@ -162,3 +162,13 @@ fn options_change_only_while_the_volume_has_no_local_data() {
     root.change(bind("/new")).unwrap();
     assert_eq!(root.holdings().volumes["db"].options["device"], "/new");
 }
+
+#[test]
+fn a_directory_that_was_deleted_by_hand_is_missing_and_not_removed() {
+    let root = Root::new();
+    root.claim(claim(1, &["web"])).unwrap();
+    fs::remove_dir_all(root.directory.path().join("db")).unwrap();
+    assert!(root.holdings().volumes.is_empty() && root.holdings().removed.is_empty());
+    root.volumes.create(Volume { name: "db".into(), ..Volume::default() }).unwrap();
+    assert!(root.volumes.data_dir("db").is_dir() && root.holdings().volumes["db"].claim.is_none());
+}

@@ -116,7 +116,11 @@ pub(crate) async fn admit(agent: &Agent, assignment: &Assignment, moment: Moment
         match verdict {
             Verdict::Admit => return Ok(()),
             Verdict::Wait(_) if Instant::now() < deadline => sleep(2 * RETRY).await,
-            Verdict::Wait(reason) | Verdict::Reject(reason) => return Err(invalid(reason)),
+            Verdict::Wait(reason) | Verdict::Reject(reason) => {
+                // No event reports a directory that was deleted by hand.
+                agent.volumes.changed.notify_one();
+                return Err(invalid(reason));
+            }
         }
     }
 }
@@ -231,6 +235,12 @@ async fn update(agent: &Agent, client: &Client, records: &Records, written: &mut
         holdings = round.holdings;
     }
     let inventory: Option<Inventory> = holdings.as_ref().map(inventory::of);
+    // No event reports a directory that is put back by hand either, so keep looking for a missing one.
+    let is_missing = |volume: &Volume| {
+        let is_absent = holdings.as_ref().is_some_and(|it| !it.volumes.contains_key(&volume.name));
+        volume.machine == *machine && volume.origin == Origin::Marked && is_absent
+    };
+    is_settled &= !records.values().any(is_missing);
     written.set(client, keys::inventory(machine), inventory.as_ref().map(encode)).await;
     agent.volumes.is_reported.send_replace(true);
     Ok(is_settled)

@@ -133,6 +133,15 @@ fn a_volume_is_neither_pruned_nor_created_again_while_a_service_names_it() {
     manager.must("docker service scale -d db=1");
     wait_for_starts(&worker, 2);
 
+    // A directory that is taken away under the running engine is missing until it is put back.
+    manager.must("docker service scale db=0");
+    worker.wait_for("docker ps -q | wc -l", "0");
+    worker.must("mv root/volumes/data elsewhere");
+    manager.must("docker service scale -d db=1");
+    manager.wait_for_volume("data", |it| it["condition"] == "missing");
+    worker.must("mv elsewhere root/volumes/data");
+    wait_for_starts(&worker, 3);
+
     // The directory is lost, and an empty volume of the same name is no substitute.
     worker.power_off();
     std::fs::remove_dir_all(worker.dir().join("root/volumes/data")).unwrap();
