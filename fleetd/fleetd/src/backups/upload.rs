@@ -96,6 +96,11 @@ pub(crate) async fn probe(api: &Api, upload: &Upload) -> Result<Option<String>> 
         .map(|error| error.to_string()))
 }
 
+/// Fails if the location belongs to another cluster, whose volumes must not get empty namesakes.
+pub(crate) async fn require_own_location(api: &Api, upload: &Upload) -> Result<()> {
+    check_owner(&S3::new(&upload.bucket)?.list().await?, &record(api).await?, &upload.bucket.location)
+}
+
 fn check_owner(backups: &[Backup], record: &Record, location: &Location) -> Result<()> {
     anyhow::ensure!(
         backups.is_empty() || backups.iter().any(|backup| backup.swarm() == Some(record.swarm.id.as_str())),

@@ -32,6 +32,8 @@ pub struct Volume {
     pub moved_from: String,
     /// Grows with each transfer. A directory with a lower generation is superseded.
     pub generation: u64,
+    /// The generation that the latest restore created, or 0.
+    pub restored_generation: u64,
     pub origin: Origin,
     pub created_at: Timestamp,
     /// The names of the services that mount the volume. While there are any, the engine does not remove it.
@@ -214,6 +216,8 @@ pub struct BackupReport {
     pub error: String,
     /// Whether an administrator has requested a backup that has not ended yet.
     pub is_requested: bool,
+    /// The latest [`Volume::restored_generation`] for which the machine has requested a backup by itself.
+    pub restored_generation: u64,
 }
 
 /// A volume that has backups in the cluster's bucket, as `GET /fleet/v1/volume-backups` lists it.

@@ -144,6 +144,9 @@ fn apply(state: &State, next: &Next, volume: &mut Volume) {
             transfer.error.clear();
             volume.generation += 1;
             volume.origin = Origin::Marked;
+            if transfer.backup.is_some() {
+                volume.restored_generation = volume.generation;
+            }
             relocate(state, volume, &transfer.to);
         }
         Next::Revert => {

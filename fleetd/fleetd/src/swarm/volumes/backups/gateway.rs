@@ -79,6 +79,7 @@ impl Node {
                 let is_present = self.held_by(caller, &volume).await?.generation == generation;
                 ensure!(is_present, refusal("the volume was moved or restored meanwhile"));
                 let upload = uploading(&settings)?;
+                upload::require_own_location(&self.membership.api, upload).await?;
                 let password = self.prepare_repository(upload, &volume).await?;
                 let writer = format!("rmachine-{}", upload::uploader(&self.membership.api).await?);
                 json(&Access { volume, place: place(&upload.bucket), password, writer })

@@ -53,6 +53,8 @@ struct State {
     place: Option<String>,
     /// When an administrator requested a backup that has not ended yet.
     requested_at: Option<Timestamp>,
+    /// The latest restore that has caused such a request.
+    restored_generation: u64,
     /// Whether the last backup failed, so that another is needed even if none is due.
     has_failed: bool,
     /// Why the last prune failed. That causes no retry, since each backup would push out an older one.
@@ -66,9 +68,20 @@ impl State {
         Self {
             last: report.last.clone(),
             requested_at: report.is_requested.then(now),
+            restored_generation: report.restored_generation,
             has_failed: !report.error.is_empty(),
             stored: Some(report),
             ..Self::default()
+        }
+    }
+
+    /// Requests one backup after each restore. Otherwise the newest backup would hold the data that the restore has
+    /// replaced, and the loss of the machine would bring that back.
+    fn follow_restore(&mut self, volume: &Volume, plan: &Plan) {
+        let is_restored = volume.restored_generation == volume.generation;
+        if is_restored && self.restored_generation != volume.generation && !plan.every.is_zero() {
+            self.restored_generation = volume.generation;
+            self.requested_at = Some(now());
         }
     }
 
@@ -87,6 +100,7 @@ impl State {
     fn report(&self, location: &str, uptime: Duration) -> BackupReport {
         let mut report = BackupReport::default();
         report.last.clone_from(&self.last);
+        report.restored_generation = self.restored_generation;
         report.is_requested = self.requested_at.is_some();
         if !report.is_requested {
             let problem = self.schedule.report(location, uptime).problem;
@@ -167,6 +181,7 @@ impl Node {
         for id in volumes.keys() {
             // An earlier backup of this pass may have taken hours.
             let Some(volume) = ready(held).remove(id) else { continue };
+            self.with_state(id, |state, _| state.follow_restore(&volume, &plan)).await;
             if self.with_state(id, |state, uptime| needs_attention(state, &plan, uptime)).await {
                 self.attend(&volume, &plan, held).await;
             }
