@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::process::ExitCode;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use backup_core::Bucket;
 use machine_cluster::backups::source::{self, Fetched};
@@ -24,7 +24,7 @@ use super::{Run, converge, stacks};
 use crate::volumes::{Volumes, now, watch};
 
 /// How long the managers may refuse a restore, while the restored swarm gets to know its new machines.
-const START_TIMEOUT: Duration = Duration::from_secs(90);
+const START_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long the preferred machine may be refused before any other will do.
 const PREFERENCE_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -198,15 +198,28 @@ fn restore_volumes(run: &Run<'_>, is_confirmed: bool) -> Result<(), Failure> {
     let mut started = Vec::from_iter(selection.under_way.into_iter().map(|volume| vec![volume]));
     // The new machines by the former ones. Volumes that were together stay together where that is allowed.
     let mut successors = BTreeMap::new();
+    let deadline = Instant::now() + START_TIMEOUT;
+    let mut failures = Vec::new();
     for (volume, request) in selection.restores {
         let namesake = machines.iter().find(|(name, _)| name.as_str() == volume.hostname).map(|(_, id)| id);
-        let records = start(&volumes, &volume, &request, namesake.or(successors.get(&volume.machine)))?;
+        let preferred = namesake.or(successors.get(&volume.machine));
+        // A volume that fits no machine must not keep the others from coming back.
+        let records = start(&volumes, &volume, &request, preferred, deadline).unwrap_or_else(|failure| {
+            failures.push(failure);
+            Vec::new()
+        });
+        context.cancel().check()?;
         if let Some(transfer) = records.first().and_then(|record| record.transfer.as_ref()) {
             successors.insert(volume.machine, transfer.to.clone());
         }
         started.push(records);
     }
     started.iter().try_for_each(|started| watch::transfer(&volumes, started))?;
+    if let Some(failure) = Failure::join(failures) {
+        return Err(
+            failure.hint("change that, for example with `docker service update`, and repeat this command")
+        );
+    }
     if !selection.lacking.is_empty() {
         return Err(Failure::new(format!("the bucket has no backup of {}", selection.lacking.join(", ")))
             .hint(format!(
@@ -223,6 +236,7 @@ fn start(
     volume: &Volume,
     request: &RestoreRequest,
     preferred: Option<&String>,
+    deadline: Instant,
 ) -> Result<Vec<Volume>, Failure> {
     let attempt = |to: &str, limit| {
         let mut request = request.clone();
@@ -242,8 +256,12 @@ fn start(
     if let Some(Ok(started)) = preferred.map(|to| attempt(to, PREFERENCE_TIMEOUT)) {
         return Ok(started);
     }
-    attempt("", START_TIMEOUT)
-        .map_err(|failure| failure.within(&format!("could not restore {}", volume.name)))
+    let left = deadline.saturating_duration_since(Instant::now());
+    let outcome = attempt("", Duration::ZERO).or_else(|failure| {
+        eprintln!("Waiting up to {} s for the new machines, because {}", left.as_secs(), failure.message);
+        attempt("", left)
+    });
+    outcome.map_err(|failure| failure.within(&format!("could not restore {}", volume.name)))
 }
 
 /// What to do about the volumes of a restored store.

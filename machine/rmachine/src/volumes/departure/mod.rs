@@ -239,6 +239,7 @@ impl Plan {
 
     /// Moves the volumes away, and stores the consent to the restores. The machines must stay if this fails.
     pub(crate) fn evacuate(&self, context: &Context) -> Result<(), Failure> {
+        self.with(Fate::Restore).try_for_each(|entry| require_backup(context, entry))?;
         for entry in self.with(Fate::Move) {
             self.move_away(&Volumes::of(context, &entry.cluster)?, entry).map_err(|failure| {
                 let reference = &entry.reference;
@@ -307,6 +308,20 @@ impl Plan {
         }
         Err(refusal)
     }
+}
+
+/// Fails unless the bucket has a backup of the volume now. A machine that is only off has the one other copy.
+fn require_backup(context: &Context, entry: &Entry) -> Result<(), Failure> {
+    let Entry { reference, status, .. } = entry;
+    let failure = match Volumes::of(context, &entry.cluster)?.backups(&status.volume.id) {
+        Ok(backups) if backups.is_empty() => Failure::new("the bucket has no backup of it"),
+        Ok(_) => return Ok(()),
+        Err(failure) => failure,
+    };
+    let machine = &status.volume.hostname;
+    Err(failure.within(&format!("{reference} cannot be restored, so `{machine}` was not removed")).hint(format!(
+        "start `{machine}`, or repair the bucket; `--destroy-volume {reference}` gives the volume up instead"
+    )))
 }
 
 /// Waits until the managers have noticed that a volume's machine has left.

@@ -25,6 +25,8 @@ pub(super) struct Use {
     is_external: bool,
     /// Whether the data matters and is on a machine's disk, unlike that of a cache or a file server.
     has_local_data: bool,
+    /// How many replicas write to the volume at once, unless its label says that this is intended.
+    writers: u64,
 }
 
 /// The uses of volumes before and after a plan.
@@ -56,6 +58,19 @@ pub(super) enum Effect {
     LosesUsers {
         volume: String,
     },
+    /// A service gets the volume at another path, so its program may no longer find its data.
+    ChangesPath {
+        volume: String,
+        service: String,
+        former: String,
+        path: String,
+    },
+    /// Several replicas begin to write to the volume, which destroys the files of most databases.
+    GetsReplicas {
+        volume: String,
+        service: String,
+        count: u64,
+    },
     /// An external volume does not exist.
     IsAbsent {
         volume: String,
@@ -74,6 +89,9 @@ pub(super) fn uses(spec: &Value) -> Vec<Use> {
     let container = &spec["TaskTemplate"]["ContainerSpec"];
     let mounts =
         container["Mounts"].as_array().into_iter().flatten().filter(|mount| mount["Type"] == "volume");
+    let placement = &spec["TaskTemplate"]["Placement"];
+    let is_spread = placement["MaxReplicas"] == 1 || !placement["Preferences"][0].is_null();
+    let replicas = if is_spread { None } else { spec["Mode"]["Replicated"]["Replicas"].as_u64() };
     let with_mount = |mount: &Value| {
         let volume = text(&mount["Source"]);
         let options = &mount["VolumeOptions"];
@@ -81,7 +99,11 @@ pub(super) fn uses(spec: &Value) -> Vec<Use> {
         let is_local = matches!(driver["Name"].as_str(), None | Some("" | "local"))
             && !NOT_LOCAL.contains(&driver["Options"]["type"].as_str().unwrap_or_default());
         let is_per_task = volume.contains(".Task.ID") || volume.contains(".Task.Name");
+        let is_harmless = mount["ReadOnly"] == true
+            || volume.contains(".Task.")
+            || options["Labels"]["rmachine.shared"] == "true";
         Use {
+            writers: if is_harmless { 0 } else { replicas.unwrap_or(1) },
             service: text(&spec["Name"]),
             stack: text(&spec["Labels"][NAMESPACE_LABEL]),
             image: repository(&text(&container["Image"])).to_owned(),
@@ -139,6 +161,32 @@ impl Change {
                 former: old.service.clone(),
             }));
         }
+        for new in self.deployed.iter().filter(|new| new.has_local_data) {
+            effects.extend(self.changes_of_use(new));
+        }
+        effects
+    }
+
+    /// Returns what is risky about the way in which a service will use a volume, compared with its present way.
+    fn changes_of_use(&self, new: &Use) -> Vec<Effect> {
+        let is_same = |other: &&Use| other.service == new.service && other.volume == new.volume;
+        let is_kept = |old: &&Use| self.deployed.iter().filter(is_same).any(|it| it.target == old.target);
+        let former: Vec<_> = self.present.iter().filter(is_same).collect();
+        let mut effects = Vec::new();
+        if let Some(old) = former.iter().find(|old| !is_kept(old))
+            && former.iter().all(|old| old.target != new.target)
+        {
+            effects.push(Effect::ChangesPath {
+                volume: new.volume.clone(),
+                service: new.service.clone(),
+                former: old.target.clone(),
+                path: new.target.clone(),
+            });
+        }
+        if new.writers > 1 && former.iter().all(|old| old.writers <= 1) {
+            let Use { volume, service, writers, .. } = new.clone();
+            effects.push(Effect::GetsReplicas { volume, service, count: writers });
+        }
         effects
     }
 
@@ -184,6 +232,16 @@ impl Effect {
             Self::StartsEmpty { volume } => format!("{volume} starts empty"),
             Self::Replaces { volume, former } => format!("{volume} starts empty, in the place of {former}"),
             Self::LosesUsers { volume } => format!("{volume} loses its last service, and keeps its data"),
+            Self::ChangesPath { volume, service, former, path } => {
+                format!(
+                    "{volume} is mounted at {path} in {service}, which no longer has its data at {former}"
+                )
+            }
+            Self::GetsReplicas { volume, service, count } => {
+                format!(
+                    "{volume} is written by {count} replicas of {service} at once, which would corrupt a database"
+                )
+            }
             Self::IsAbsent { volume } => format!("{volume} is external, but does not exist"),
             Self::GetsTwoWriters { volume, new, former } => {
                 format!("{volume} would be written by both {former} and {new}")
@@ -277,6 +335,21 @@ mod tests {
             let expected = format!("shop_data would be written by both shop_db and {service}");
             assert_eq!(effects(&renamed, false, &[]), [expected]);
         }
+    }
+
+    #[test]
+    fn another_path_and_a_second_replica_are_named() {
+        let mut new = spec("shop_db", "postgres:18", "shop_data");
+        new["TaskTemplate"]["ContainerSpec"]["Mounts"][0]["Target"] = "/other".into();
+        let expected = "shop_data is mounted at /other in shop_db, which no longer has its data at /data";
+        assert_eq!(effects(&new, true, &[]), [expected]);
+
+        let mut new = spec("shop_db", "postgres:15", "shop_data");
+        new["Mode"]["Replicated"]["Replicas"] = 2.into();
+        assert!(effects(&new, true, &[])[0].starts_with("shop_data is written by 2 replicas of shop_db"));
+        new["TaskTemplate"]["ContainerSpec"]["Mounts"][0]["VolumeOptions"]["Labels"]["rmachine.shared"] =
+            "true".into();
+        assert_eq!(effects(&new, true, &[]), [""; 0]);
     }
 
     #[test]

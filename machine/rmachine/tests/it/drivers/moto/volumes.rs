@@ -112,8 +112,11 @@ fn a_backup_undoes_a_mistake(cloud: &Cloud) {
     cloud.ok(&format!("rmachine volume restore -y shop_pgdata --at {first} --as earlier"));
     assert_eq!(read(cloud, "rmachine", "earlier"), "first");
     service_reads(cloud, "rmachine", "mistake");
+    cloud.ok("rmachine volume backups shop_pgdata | grep -c Z > count");
     cloud.ok("echo y | rmachine volume restore shop_pgdata");
     service_reads(cloud, "rmachine", "second");
+    // The restored data becomes the newest backup.
+    cloud.eventually("test $(rmachine volume backups shop_pgdata | grep -c Z) -gt $(cat count)");
     cloud.ok("echo earlier | rmachine volume rm earlier; rmachine volume ls > list; ! grep earlier list");
 }
 
@@ -127,6 +130,10 @@ fn a_healthy_server_hands_its_volumes_over(cloud: &Cloud) {
 fn a_lost_server_takes_two_commands(cloud: &Cloud) {
     cloud.ok("rmachine volume move shop_pgdata c; rmachine volume backup shop_pgdata; rmachine kill c");
     cloud.eventually("rmachine volume ls | grep 'shop_pgdata .*unreachable'");
+    let bucket = format!("$(cat {})", cloud.path("s3/pid").display());
+    cloud.configure(&format!("kill -STOP {bucket}"));
+    cloud.prints("! rmachine rm -y c", "cannot be restored, so `c` was not removed");
+    cloud.configure(&format!("kill -CONT {bucket}"));
     cloud.prints("echo n | rmachine rm c", "so it is restored from its backup of");
     cloud.prints("echo y | rmachine rm c", "shop_uploads is not restored yet");
     service_reads(cloud, "rmachine", "third");
@@ -154,6 +161,14 @@ fn a_rehearsal_leaves_the_original_alone(cloud: &Cloud) {
     assert_eq!(cloud.ok(&format!("rmachine -s copy kvctl get {address}")), "");
     cloud.prints("! rmachine -s copy apply -y copy.yaml", "is a rehearsal");
     cloud.ok("rmachine -s copy cluster backups now copy; ! rmachine -s copy volume backup shop_pgdata");
+    assert_eq!(cloud.ok(LIST_BUCKET), before);
+    cloud.ok("rmachine -s copy cluster rm -f copy");
+
+    // A user who forgets `--restore` gets empty volumes, which must not reach the original's bucket.
+    cloud.ok("sed -i /^addresses/d copy.yaml; rmachine -s copy apply -y --machines-only copy.yaml");
+    import_image(cloud, "rmachine -s copy", "r");
+    cloud.ok(&format!("{} copy.yaml", APPLY.replace("rmachine", "rmachine -s copy")));
+    cloud.prints("! rmachine -s copy volume backup shop_pgdata", "of another cluster");
     assert_eq!(cloud.ok(LIST_BUCKET), before);
     cloud.ok("rmachine -s copy cluster rm -f copy");
 }
