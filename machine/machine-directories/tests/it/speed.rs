@@ -41,7 +41,12 @@ fn a_source_tree_takes_few_round_trips() {
             let per_hundred_files = if dir.server.is_some() { over_virtiofs } else { over_serial };
             assert!(count <= files / 100 * per_hundred_files, "{script}: {count}");
         }
-        for (script, per_hundred_files) in [("rm -r tree", 220), ("tar xf ../tree.tar", 820)] {
+        // Over virtiofs, Linux 6.18 reads one more extended attribute for each file: the directory's ACL before it
+        // removes a file, and the file's capabilities before it changes the file.
+        for (script, over_virtiofs, over_serial) in
+            [("rm -r tree", 320, 220), ("tar xf ../tree.tar", 920, 820)]
+        {
+            let per_hundred_files = if dir.server.is_some() { over_virtiofs } else { over_serial };
             dir.round_trips.store(0, Ordering::Relaxed);
             as_user(0, || sh(&dir.there, script));
             let count = dir.round_trips.load(Ordering::Relaxed);
