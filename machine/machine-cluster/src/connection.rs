@@ -18,6 +18,7 @@ use machine_core::ports::KV_PORT;
 use machine_types::MachineName;
 use scaled_timeout::scaled;
 use serde_json::Value;
+use swarm_node::restore::keys::MACHINE_LIST;
 use tokio::runtime::Runtime;
 
 use crate::{cluster, kv};
@@ -31,6 +32,8 @@ const LONGEST_TIMEOUT: Duration = Duration::from_secs(25);
 const PROBE_DELAY: Duration = Duration::from_millis(500);
 /// The timeout for probing a member's port. It allows for one lost SYN.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long a member that cannot serve a read waits for one that can.
+const HEAD_START: Duration = Duration::from_secs(1);
 
 pub(crate) struct Connection {
     client: Client,
@@ -114,10 +117,14 @@ async fn connect(endpoint: &str, tls: &Tls, limit: Duration) -> Result<(Client, 
     }
     let config = Config::new([format!("https://{endpoint}")]).with_tls(tls.clone());
     let client = Client::new(Config { connect_timeout: limit, request_timeout: limit, ..config });
-    Ok((
-        client.map_err(|error| ConnectError::NoAnswer(chain(&error)))?,
-        kv::id(&status["header"]["cluster_id"]),
-    ))
+    let client = client.map_err(|error| ConnectError::NoAnswer(chain(&error)))?;
+    // A member that was just removed still names its leader, but cannot serve a read. Such a member is only held back,
+    // so that any other wins: the caller's own request reports what is wrong if there is no other.
+    let deadline = tokio::time::Instant::now() + HEAD_START;
+    if !matches!(tokio::time::timeout_at(deadline, client.get(MACHINE_LIST)).await, Ok(Ok(_))) {
+        tokio::time::sleep_until(deadline).await;
+    }
+    Ok((client, kv::id(&status["header"]["cluster_id"])))
 }
 
 /// Completes if the endpoint neither accepts nor refuses a connection, and otherwise waits forever.
