@@ -15,6 +15,11 @@ use serde::{Deserialize, Serialize};
 
 use crate::{Labels, Timestamp};
 
+/// Returns whether a volume with this value of the driver option `type` keeps its data on its machine's disks.
+pub fn is_local_type(kind: &str) -> bool {
+    !["9p", "ceph", "cifs", "glusterfs", "nfs", "nfs4", "smb3", "tmpfs", "virtiofs"].contains(&kind)
+}
+
 /// The stored record of a volume, which only managers write.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]

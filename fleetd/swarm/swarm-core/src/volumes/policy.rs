@@ -6,6 +6,7 @@
 //! read back the spec that they sent. A new service without a named volume gets only the second label, since its image
 //! may still declare a volume.
 
+use swarm_api::volumes::is_local_type;
 use swarm_api::{Labels, Mount, MountType, PublishMode, ServiceSpec, TaskSpec, UpdateOrder};
 
 use crate::{Mode, ports_of};
@@ -16,8 +17,6 @@ pub(crate) const LABEL: &str = "rmachine.volumes";
 const DEFAULT_LABEL: &str = "rmachine.volumes.is-default";
 /// The volume label that lets an old and a new task write to a volume at the same time.
 const SHARED_LABEL: &str = "rmachine.shared";
-/// The values of the volume option `type` that store no data on the node.
-const NOT_LOCAL: [&str; 9] = ["9p", "ceph", "cifs", "glusterfs", "nfs", "nfs4", "smb3", "tmpfs", "virtiofs"];
 
 /// How closely replicas follow their data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -180,7 +179,7 @@ fn is_local_volume(mount: &Mount) -> bool {
 
 /// Whether a volume of the driver `local` with these options keeps its data on its machine.
 pub(super) fn holds_data(options: &Labels) -> bool {
-    options.get("type").is_none_or(|kind| !NOT_LOCAL.contains(&kind.as_str()))
+    options.get("type").is_none_or(|kind| is_local_type(kind))
 }
 
 /// Returns an error message if an update of this spec would give a volume two writers.

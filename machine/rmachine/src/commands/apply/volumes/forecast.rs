@@ -5,11 +5,9 @@ use std::collections::BTreeSet;
 
 use machine_control::failure::Failure;
 use serde_json::Value;
+use swarm_api::volumes::is_local_type;
 
 use crate::commands::apply::stacks::NAMESPACE_LABEL;
-
-/// The values of the volume option `type` whose data is not on a machine's disk.
-const NOT_LOCAL: [&str; 9] = ["9p", "ceph", "cifs", "glusterfs", "nfs", "nfs4", "smb3", "tmpfs", "virtiofs"];
 
 /// One service's use of a named volume.
 #[derive(Clone, Debug)]
@@ -97,7 +95,7 @@ pub(super) fn uses(spec: &Value) -> Vec<Use> {
         let options = &mount["VolumeOptions"];
         let driver = &options["DriverConfig"];
         let is_local = matches!(driver["Name"].as_str(), None | Some("" | "local"))
-            && !NOT_LOCAL.contains(&driver["Options"]["type"].as_str().unwrap_or_default());
+            && is_local_type(driver["Options"]["type"].as_str().unwrap_or_default());
         let is_per_task = volume.contains(".Task.ID") || volume.contains(".Task.Name");
         let is_harmless = mount["ReadOnly"] == true
             || volume.contains(".Task.")
