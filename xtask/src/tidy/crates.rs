@@ -20,6 +20,7 @@ pub(crate) const PURE: &[&str] = &[
     "autoscale-core",
     "backup-core",
     "cluster-core",
+    "compose-core",
     "discovery-core",
     "engine-core",
     "engine-options",
