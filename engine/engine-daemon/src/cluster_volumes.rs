@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use engine_core::Result;
 use engine_core::record::Record;
+use engine_data::volumes::Volume;
 use engine_host::clock;
 use engine_node_api::TASK_LABEL;
 use engine_node_api::volumes::{Change, Holdings, TaskMount};
@@ -42,6 +43,11 @@ impl Daemon {
         let daemon = self.clone();
         detached(async move {
             let name = change.volume().unwrap_or_default().to_owned();
+            if let Change::Seed { image, path, labels, .. } = change {
+                let volume =
+                    Volume { name, labels: (!labels.is_empty()).then_some(labels), ..Volume::default() };
+                return blocking(move || daemon.seed_volume(volume, &image, &path)).await;
+            }
             let affected = match change {
                 Change::Claim { .. } => Vec::new(),
                 _ => daemon.volumes.references(&name),

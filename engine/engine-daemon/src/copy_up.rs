@@ -1,12 +1,13 @@
 //! Initialises mounts from the image: the files of a new volume, and the mode of a tmpfs.
 
+use std::fs::File;
 use std::io::{BufReader, BufWriter, Write};
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::path::Path;
 
 use engine_core::record::Mounted;
 use engine_core::{Error, Result};
-use engine_data::volumes::Backing;
+use engine_data::volumes::{Backing, Volume};
 use engine_image::archive::{ExtractOptions, NoWatch, PackMode, Reader, Writer, extract, pack};
 use engine_image::dirfd;
 use rustix::fs::{AtFlags, Mode, OFlags};
@@ -66,6 +67,31 @@ impl Daemon {
         };
         copied.map_err(wrong)?;
         Ok(has_files)
+    }
+
+    /// Creates a volume as a copy of a directory of any image, unless the volume exists. Blocking.
+    pub(crate) fn seed_volume(&self, volume: Volume, image: &str, path: &str) -> Result<()> {
+        /// The owner of the image's mount, in place of a container's id. Only one volume is seeded at a time.
+        const OWNER: &str = "seed";
+        let name = volume.name.clone();
+        let is_new = self.volumes.seed(volume, |directory| {
+            let images = self.store.lease();
+            let id = images.lookup(image)?.id.to_string();
+            // An engine that was killed may have left another image mounted.
+            self.unmount_images(OWNER);
+            let copied = self.mount_image(OWNER, 0, &id).and_then(|root| {
+                let source = dirfd::open_directory_in(File::open(root)?.as_fd(), Path::new(path))?;
+                let target = File::open(directory)?;
+                copy_tree(source.as_fd(), target.as_fd())?;
+                Ok(copy_owner_and_mode(source.as_fd(), target.as_fd())?)
+            });
+            self.unmount_images(OWNER);
+            copied
+        })?;
+        if is_new {
+            self.emit_volume("create", &name);
+        }
+        Ok(())
     }
 
     pub(super) fn image_has_directory(&self, id: &str, path: &str) -> Result<bool> {

@@ -91,12 +91,22 @@ impl Daemon {
         name: &'a str,
         files: Vec<File>,
     ) -> BoxFuture<'a, Result<()>> {
+        self.provide_files_with_writable(name, files, Vec::new())
+    }
+
+    /// Like [`Daemon::provide_files`], but lets the container change the files whose targets are in `writable`.
+    pub fn provide_files_with_writable<'a>(
+        self: &'a Arc<Self>,
+        name: &'a str,
+        files: Vec<File>,
+        writable: Vec<String>,
+    ) -> BoxFuture<'a, Result<()>> {
         Box::pin(async move {
             let container = self.containers.find(name)?;
             let _lock = container.lock_existing().await?;
             let daemon = self.clone();
             let id = container.id.clone();
-            blocking(move || daemon.set_task_files(&id, &files)).await
+            blocking(move || daemon.set_task_files(&id, &files, &writable)).await
         })
     }
 }

@@ -16,10 +16,12 @@ use super::Daemon;
 
 /// The file that lists the mount targets. Each secret or config file is named after its index in that list.
 const TARGETS: &str = "targets.json";
+/// The file that lists the targets that are not mounted read-only.
+const WRITABLE: &str = "writable.json";
 
 impl Daemon {
     /// Replaces the files for the container's next start. Blocking.
-    pub(crate) fn set_task_files(&self, container: &str, files: &[File]) -> Result<()> {
+    pub(crate) fn set_task_files(&self, container: &str, files: &[File], writable: &[String]) -> Result<()> {
         self.remove_task_files(container);
         let dir = self.task_files_dir(container);
         std::fs::create_dir_all(&dir)?;
@@ -35,6 +37,9 @@ impl Daemon {
             chown(&path, Some(file.uid), Some(file.gid))?;
             std::fs::set_permissions(&path, Permissions::from_mode(file.mode & 0o777))?;
         }
+        if !writable.is_empty() {
+            durable::write(&dir.join(WRITABLE), &writable, Survive::Crash)?;
+        }
         let targets: Vec<_> = files.iter().map(|file| &file.target).collect();
         Ok(durable::write(&dir.join(TARGETS), &targets, Survive::Crash)?)
     }
@@ -42,10 +47,11 @@ impl Daemon {
     pub(super) fn task_file_mounts(&self, container: &str) -> Result<Vec<Mount>> {
         let dir = self.task_files_dir(container);
         let targets: Vec<String> = durable::read(&dir.join(TARGETS))?.unwrap_or_default();
+        let writable: Vec<String> = durable::read(&dir.join(WRITABLE))?.unwrap_or_default();
         let bind = |(index, target): (usize, String)| Mount {
             source: dir.join(index.to_string()),
+            readonly: !writable.contains(&target),
             target,
-            readonly: true,
             ..Mount::default()
         };
         Ok(targets.into_iter().enumerate().map(bind).collect())

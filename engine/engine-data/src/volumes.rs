@@ -5,6 +5,7 @@
 //! referenced in one atomic step. Likewise, one atomic step checks that a volume is unused and removes it.
 
 mod cluster;
+mod seed;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -71,6 +72,8 @@ pub struct Volumes {
     root: PathBuf,
     all: Mutex<Table>,
     mounts: VolumeMounts,
+    /// Held while a volume is [seeded](Volumes::seed).
+    seeding: Mutex<()>,
 }
 
 #[derive(Default)]
@@ -123,7 +126,7 @@ impl Volumes {
                 }
             }
         }
-        Ok(Volumes { root, all: Mutex::new(all), mounts: VolumeMounts::default() })
+        Ok(Volumes { root, all: Mutex::new(all), mounts: VolumeMounts::default(), seeding: Mutex::default() })
     }
 
     /// The directory of all volumes.

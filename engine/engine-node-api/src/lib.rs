@@ -8,7 +8,7 @@
 //! | `POST /_node/drain` | | removes this machine's tasks from its load balancers |
 //! | `POST /_node/close` | | makes the routing mesh refuse new connections on this machine |
 //! | `GET /_node/attachments` | | a line of [`Attachments`] now and after each change |
-//! | `PUT /_node/containers/{id}/files` | a list of [`File`] | mounts the files at the container's next start |
+//! | `PUT /_node/containers/{id}/files` | a list of [`File`] | mounts the files at the container's next start; read-only, unless a parameter `writable` names the target |
 //! | `GET /_node/ports` | | a list of [`IngressPort`] |
 //! | `GET /_node/volumes` | | [`volumes::Holdings`] |
 //! | `POST /_node/volumes` | [`volumes::Change`] | performs the change |

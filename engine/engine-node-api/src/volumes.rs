@@ -115,6 +115,9 @@ pub enum Change {
         labels: BTreeMap<String, String>,
         is_anonymous: bool,
     },
+    /// Creates an unmarked volume as a copy of the directory `path` of an image, unless a volume has that name. The
+    /// volume appears only when the copy is complete.
+    Seed { name: String, image: String, path: String, labels: BTreeMap<String, String> },
     /// Takes the volume out of use if it has this mark. Its files are kept for a week.
     SetAside { name: String, mark: Mark },
     /// Replaces the driver's options of a volume that has no files in the engine's directory.
@@ -131,6 +134,7 @@ impl Change {
         match self {
             Self::Claim { name, .. }
             | Self::Install { name, .. }
+            | Self::Seed { name, .. }
             | Self::SetAside { name, .. }
             | Self::SetOptions { name, .. } => Some(name),
             Self::ForgetRemoval { .. } | Self::DeleteStaging { .. } => None,

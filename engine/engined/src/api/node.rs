@@ -62,7 +62,8 @@ pub(super) async fn attachments(d: &Arc<Daemon>, call: &mut Call<'_>) -> ApiResu
 
 pub(super) async fn set_files(d: &Arc<Daemon>, call: &mut Call<'_>, name: &str) -> ApiResult {
     let files: Vec<File> = body(call).await?;
-    d.provide_files(name, files).await?;
+    let writable = call.query.all("writable").map(str::to_owned).collect();
+    d.provide_files_with_writable(name, files, writable).await?;
     call.empty(StatusCode::NO_CONTENT).await
 }
 
