@@ -5,6 +5,8 @@
 
 use std::collections::BTreeSet;
 
+use serde_json::Value;
+use swarm_api::settings::{self, ContainerSettings};
 use swarm_api::{
     ContainerSpec, Mount, MountType, NetworkSpec, Privileges, SecurityProfile, ServiceSpec, TaskSpec,
 };
@@ -16,6 +18,8 @@ const MACHINE_PORTS: [u32; 17] =
 const USUAL_CAPABILITIES: &str = "AUDIT_WRITE CHOWN DAC_OVERRIDE FOWNER FSETID KILL MKNOD NET_BIND_SERVICE NET_RAW SETFCAP SETGID SETPCAP SETUID SYS_CHROOT";
 /// The permitted log drivers. All other drivers connect to sockets or read files of the host.
 const LOG_DRIVERS: [&str; 5] = ["", "json-file", "local", "journald", "none"];
+/// The permitted options of a tmpfs.
+const TMPFS_OPTIONS: &str = "size mode uid gid nr_inodes rw ro exec noexec nosuid nodev noatime relatime";
 const NETWORK_OPTIONS: [&str; 2] = ["encrypted", "com.docker.network.driver.mtu"];
 
 /// What a check needs to know of the cluster.
@@ -119,7 +123,9 @@ impl Surroundings {
             require(is_usual, &format!("CapabilityAdd={capability}"))?;
         }
         let is_of_network = |name: &String| name.starts_with("net.") && !name.contains('/');
-        require(sysctls.keys().all(is_of_network), "Sysctls other than net.*")?;
+        let mut of_kernel = sysctls.keys().filter(|name| *name != settings::KEY);
+        require(of_kernel.all(is_of_network), "Sysctls other than net.*")?;
+        check_settings(spec)?;
         require(*oom_score_adj >= 0, "OomScoreAdj below 0")?;
         privileges.iter().try_for_each(check_privileges)?;
         let is_shared = secrets.iter().any(|secret| self.host_secrets.contains(&secret.secret_id));
@@ -148,6 +154,36 @@ fn may_be_same(one: &str, other: &str) -> bool {
         template.split_once("{{").is_some_and(|(start, _)| name.starts_with(start.trim_end()))
     };
     !one.is_empty() && !other.is_empty() && (one == other || covers(one, other) || covers(other, one))
+}
+
+/// Permits the settings that are listed here, so that a new setting needs an administrator until it is added.
+fn check_settings(spec: &ContainerSpec) -> Result<(), String> {
+    let field = |name: &str| format!("Sysctls[{}]{name}", settings::KEY);
+    let settings = ContainerSettings::of(spec).map_err(|_| field(" with unknown content"))?;
+    let Ok(Value::Object(given)) = serde_json::to_value(&settings) else { return Err(field("")) };
+    let is_plain_option = |option: &str| {
+        let name = option.split('=').next().unwrap_or_default();
+        name.is_empty() || TMPFS_OPTIONS.split(' ').any(|it| it == name)
+    };
+    for (name, value) in given {
+        let is_allowed = match name.as_str() {
+            "PortAddresses" | "Files" | "Seeds" | "WritableFiles" | "Domainname" | "ShmSize"
+            | "CpuShares" | "CpuPeriod" | "CpuQuota" | "CpusetCpus" | "BlkioWeight" | "MemoryReservation" => {
+                true
+            }
+            "NetworkMode" | "IpcMode" | "CgroupnsMode" => {
+                matches!(value.as_str(), Some("none" | "private" | "shareable"))
+            }
+            "Tmpfs" => settings.tmpfs.values().flat_map(|options| options.split(',')).all(is_plain_option),
+            "SecurityOpt" => settings
+                .security_opt
+                .iter()
+                .all(|it| it.split(['=', ':']).next() == Some("no-new-privileges")),
+            _ => false,
+        };
+        require(is_allowed, &field(&format!(".{name}")))?;
+    }
+    Ok(())
 }
 
 fn check_privileges(privileges: &Privileges) -> Result<(), String> {
@@ -203,6 +239,36 @@ mod tests {
     fn service(container: &str) -> ServiceSpec {
         swarm_api::decode(format!(r#"{{"TaskTemplate":{{"ContainerSpec":{{{container}}}}}}}"#).as_bytes())
             .unwrap()
+    }
+
+    #[test]
+    fn only_settings_without_access_to_a_host_are_permitted() {
+        let check = |json: &str| {
+            let sysctls = serde_json::json!({ settings::KEY: json });
+            Surroundings::default().check_service(&service(&format!(r#""Sysctls":{sysctls}"#)))
+        };
+        let harmless = r#"{"ShmSize":1,"Tmpfs":{"/a":"","/b":"uid=5,exec"},"SecurityOpt":["no-new-privileges:true"],
+            "NetworkMode":"none","PortAddresses":{"80:80/tcp":["127.0.0.1"]},"Privileged":false}"#;
+        assert_eq!(check(harmless), Ok(()));
+        for (name, value) in [
+            ("Privileged", "true"),
+            ("Devices", r#"[{"PathOnHost":"/dev/sda"}]"#),
+            ("DeviceCgroupRules", r#"["a *:* rwm"]"#),
+            ("SecurityOpt", r#"["no-new-privileges","seccomp=unconfined"]"#),
+            ("Tmpfs", r#"{"/a":"size=1m,dev"}"#),
+            ("NetworkMode", r#""host""#),
+            ("PidMode", r#""host""#),
+            ("IpcMode", r#""container:db""#),
+            ("UTSMode", r#""host""#),
+            ("UsernsMode", r#""host""#),
+            ("CgroupnsMode", r#""host""#),
+            ("CgroupParent", r#""/""#),
+            ("OomKillDisable", "true"),
+        ] {
+            let refused = check(&format!(r#"{{"{name}":{value}}}"#)).expect_err(name);
+            assert!(refused.ends_with(name), "{refused}");
+        }
+        assert!(check(r#"{"privileged":true}"#).is_err());
     }
 
     #[test]

@@ -171,6 +171,7 @@ impl Info {
         for (kind, names) in self.plugins {
             plugins.extend(names.into_iter().flatten().map(|name| Plugin { kind: kind.clone(), name }));
         }
+        plugins.push(swarm_api::settings::plugin());
         plugins.sort_by(|one, other| (&one.kind, &one.name).cmp(&(&other.kind, &other.name)));
         plugins.dedup();
         let labels = self.labels.iter().flatten().filter_map(|label| label.split_once('='));

@@ -6,6 +6,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::{ContainerSpec, Driver, Labels, NodeDescription, PortConfig, ResourceRequirements, TaskState};
 
+/// The status message of a task that exited with 0 while no agent watched it. The exit may be the task's answer to the
+/// shutdown of its machine, so a service with the restart condition `on-failure` gets a new task.
+pub const FINISHED_UNWATCHED: &str = "finished while its node was stopped";
+
 /// The record that a machine publishes under its lease. The node counts as in contact for as long as this record
 /// exists.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]

@@ -17,6 +17,7 @@ mod network;
 mod node;
 mod secret;
 mod service;
+pub mod settings;
 mod swarm;
 mod task;
 mod timestamp;

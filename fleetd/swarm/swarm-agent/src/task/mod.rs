@@ -2,6 +2,7 @@
 //! or the container changes.
 
 mod create;
+mod data;
 mod plan;
 mod runner;
 
@@ -95,8 +96,9 @@ impl Supervisor<'_> {
                     exit_code: None,
                 });
                 let status = self.reported.remove(task).unwrap_or_default();
+                let agent = self.agent.clone();
                 self.runners
-                    .spawn(Runner { agent: self.agent.clone(), task: task.clone(), input, status }.run());
+                    .spawn(Runner { agent, task: task.clone(), input, status, has_watched: false }.run());
                 sender
             });
         }

@@ -10,13 +10,14 @@ use std::time::{Duration, SystemTime};
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use engine_client::Request;
 use http::{Method, StatusCode};
-use swarm_api::agent::{Assignment, File};
+use swarm_api::agent::{Assignment, FINISHED_UNWATCHED, File};
+use swarm_api::settings::ContainerSettings;
 use swarm_api::{ContainerStatus, TaskState, TaskStatus};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
-use super::create;
 use super::plan::{self, Phase, Step};
+use super::{create, data};
 use crate::container::Container;
 use crate::engine::{EngineError, Result, invalid};
 use crate::volumes::{self, Moment};
@@ -38,6 +39,8 @@ pub(super) struct Runner {
     pub(super) task: String,
     pub(super) input: watch::Receiver<Input>,
     pub(super) status: TaskStatus,
+    /// Whether this runner has seen the task before its container exited.
+    pub(super) has_watched: bool,
 }
 
 impl Runner {
@@ -61,6 +64,7 @@ impl Runner {
         let container = self.inspect().await?;
         let phase = container.as_ref().map(|container| Phase::of(&container.state));
         let phase = phase.or(exit_code.map(Phase::Exited)).unwrap_or(Phase::Missing);
+        self.has_watched |= !matches!(phase, Phase::Exited(_));
         let step = plan::next_step(assignment.as_ref().map(|it| it.desired), self.status.state, phase);
         // The defaults are only placeholders: the plan never chooses a step that needs a missing assignment or
         // container.
@@ -120,15 +124,20 @@ impl Runner {
 
     async fn create(&mut self, assignment: &Assignment) -> Result<()> {
         let agent = &self.agent;
+        let settings = ContainerSettings::of(&assignment.container).map_err(invalid)?;
         let prepare = async {
             let image = &assignment.container.image;
             let auth = &assignment.registry_auth;
             let pull_error = agent.images.ensure(&agent.engine, image, auth).await?;
+            data::fetch_files(agent, &settings).await?;
             let networks = network::wait_for(agent, assignment).await?;
             volumes::admit(agent, assignment, Moment::Create).await?;
             // The container of a task that was replaced could create a volume that has left this machine.
-            let is_stale = volumes::has_named(assignment) && !self.is_current(assignment).await;
-            Ok((!is_stale).then_some((pull_error, networks)))
+            if volumes::has_named(assignment) && !self.is_current(assignment).await {
+                return Ok(None);
+            }
+            data::seed_volumes(agent, assignment, &settings).await?;
+            Ok(Some((pull_error, networks)))
         };
         let Some((pull_error, networks)) = self.unless_cancelled(prepare).await?.flatten() else {
             sleep(RETRY).await;
@@ -139,7 +148,7 @@ impl Runner {
         message.extend(pull_error.map(|error| format!("{}{error}", plan::LOCAL_IMAGE)));
         let request = Request::post("/containers/create").with("name", &assignment.name);
         let _permit = agent.starts.acquire().await;
-        match agent.engine.send(request, &create::request(assignment, &networks)?).await {
+        match agent.engine.send(request, &create::request(assignment, &settings, &networks)?).await {
             // An earlier agent was killed, and its request to create this container is still in progress.
             Err(EngineError::Status(StatusCode::CONFLICT, error)) if error.contains(&assignment.name) => {
                 Err(EngineError::Unavailable(error))
@@ -169,7 +178,10 @@ impl Runner {
             return Ok(());
         };
         if !files.is_empty() {
-            let request = Request::new(Method::PUT, format!("/_node/containers/{container}/files"));
+            let mut request = Request::new(Method::PUT, format!("/_node/containers/{container}/files"));
+            for path in ContainerSettings::of(&assignment.container).map_err(invalid)?.writable_files {
+                request = request.with("writable", &path);
+            }
             agent.engine.send(request, &files).await?;
         }
         match agent.engine.call(Request::post(format!("/containers/{container}/start"))).await {
@@ -286,6 +298,9 @@ impl Runner {
         self.status.state = state;
         self.status.timestamp = SystemTime::now().into();
         plan::set_message(&mut self.status.message, state);
+        if state == TaskState::Complete && !self.has_watched {
+            FINISHED_UNWATCHED.clone_into(&mut self.status.message);
+        }
         self.agent.reports.add(&self.task, self.status.clone());
     }
 }

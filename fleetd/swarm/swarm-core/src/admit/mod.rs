@@ -7,6 +7,7 @@ mod image;
 pub mod networks;
 pub mod nodes;
 pub mod services;
+mod settings;
 mod spec;
 
 use swarm_api::{ApiError, Version};

@@ -7,7 +7,7 @@ use swarm_api::{
     ServiceSpec, TaskSpec, UpdateConfig,
 };
 
-use super::{Result, check_dns_name, image, require};
+use super::{Result, check_dns_name, image, require, settings};
 use crate::placement::Constraint;
 use crate::template::Context;
 use crate::{Mode, TaskRecord, volumes};
@@ -24,6 +24,7 @@ pub(super) fn normalise(spec: &mut ServiceSpec) -> Result<()> {
     normalise_mode(spec)?;
     check_dns_name(&spec.name)?;
     check_template(&spec.task_template)?;
+    settings::check(spec)?;
     spec.update_config.iter().chain(&spec.rollback_config).try_for_each(check_update)?;
     if let Some(objection) = volumes::objection_to_label(spec) {
         return Err(ApiError::bad_request(objection));

@@ -1,5 +1,6 @@
 //! Replaces tasks that ended or lost their machine, and starts replacements once their slot is free.
 
+use swarm_api::agent::FINISHED_UNWATCHED;
 use swarm_api::{Availability, Nanos, RestartCondition, SECOND, TaskState, Timestamp};
 
 use super::draft::{Task, create, desire};
@@ -67,9 +68,12 @@ fn must_leave(state: &State, service: &ServiceRecord, task: &TaskRecord, constra
 fn restart(pass: &mut Pass<'_>, service: &ServiceRecord, tasks: &mut Vec<Task<'_>>, index: usize) {
     let ended = &tasks[index];
     let policy = ended.spec.restart_policy.clone().unwrap_or_default();
+    let status = pass.state.status(ended);
     let applies = match policy.condition {
         RestartCondition::Any => true,
-        RestartCondition::OnFailure => pass.state.status(ended).state != TaskState::Complete,
+        RestartCondition::OnFailure => {
+            status.state != TaskState::Complete || status.message.starts_with(FINISHED_UNWATCHED)
+        }
         RestartCondition::None => false,
     };
     let mut restarts = inherited_restarts(ended, service);

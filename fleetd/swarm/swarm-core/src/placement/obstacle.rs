@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use engine_node_api::encryption::PLUGIN;
-use swarm_api::{Availability, Protocol};
+use swarm_api::{Availability, Protocol, settings};
 
 use crate::encryption::UNABLE;
 
@@ -52,6 +52,7 @@ impl Obstacle {
             Self::Plugin(name) if name == PLUGIN => {
                 (2, "encrypted network needs WireGuard and a current release on NODES")
             }
+            Self::Plugin(name) if name == settings::KEY => (2, "the service needs a newer release on NODES"),
             Self::Plugin(_) => (2, "missing plugin on NODES"),
             Self::Constraint(_) => (3, "scheduling constraints not satisfied on NODES"),
             Self::Platform(_) => (4, "unsupported platform on NODES"),
@@ -75,6 +76,9 @@ impl fmt::Display for Obstacle {
             }
             Self::GenericResource(kind) => write!(f, "has too few of the resource {kind}"),
             Self::Plugin(name) if name == PLUGIN => f.write_str(UNABLE),
+            Self::Plugin(name) if name == settings::KEY => {
+                write!(f, "runs a release that does not know {name}")
+            }
             Self::Plugin(name) => write!(f, "lacks the driver {name}"),
             Self::Constraint(constraint) => write!(f, "does not satisfy {constraint}"),
             Self::Platform(platform) => write!(f, "is {platform}, which the image does not support"),

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use engine_node_api::encryption::is_encrypted;
-use swarm_api::{DiscreteResource, Platform, Plugin, Protocol, TaskSpec};
+use swarm_api::{DiscreteResource, Platform, Plugin, Protocol, TaskSpec, settings};
 
 use super::{Constraint, Reservation};
 use crate::{State, TaskRecord, encryption};
@@ -34,6 +34,8 @@ impl Request {
             task.networks.iter().filter_map(|attachment| state.networks.get(&attachment.target));
         let mut plugins = drivers(&task.spec);
         plugins.extend(networks.any(|network| is_encrypted(network.vni)).then(encryption::plugin));
+        let has_settings = task.spec.container_spec.iter().any(|it| it.sysctls.contains_key(settings::KEY));
+        plugins.extend(has_settings.then(settings::plugin));
         let placement = task.spec.placement.clone().unwrap_or_default();
         let reservations = task.spec.resources.iter().flat_map(|resources| &resources.reservations);
         let generic = reservations.flat_map(|reservations| &reservations.generic_resources);

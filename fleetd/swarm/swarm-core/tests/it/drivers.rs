@@ -42,6 +42,19 @@ fn remove_ingress(world: &mut World) {
 }
 
 #[test]
+fn a_task_with_container_settings_waits_for_a_node_that_knows_them() {
+    let mut world = World::new(2);
+    let sysctls = json!({ swarm_api::settings::KEY: r#"{"ShmSize":1}"# });
+    world.create("db", &[replicas(2), json!({ "TaskTemplate.ContainerSpec.Sysctls": sysctls })]);
+    world.run(1);
+    assert!(world.why("db")[1].contains("the service needs a newer release on 2 nodes"));
+    let Plugin { kind, name } = swarm_api::settings::plugin();
+    report(&mut world, "m1", &kind, &name);
+    world.run(1);
+    assert_eq!(world.running("db"), "v1@m1 v1@m1");
+}
+
+#[test]
 fn the_option_decides_and_every_manager_must_be_able_to_encrypt() {
     let mut world = World::new(1);
     world.edit_node("m0", json!({ "Role": "manager" }));
