@@ -8,6 +8,7 @@ use engine_dns::{Client, Entry, Zone};
 
 use super::Daemon;
 use super::networks::{NetRecord, Role};
+use super::overlays::{service_names, task_of};
 
 impl Daemon {
     /// Sends a container's names to the resolver. Call it whenever a running container's name or endpoints change.
@@ -39,7 +40,10 @@ impl Daemon {
         {
             // The gateway bridge has no settings, and no names.
             let Some(settings) = record.networks.get(&network.name) else { continue };
-            let own = [&record.name, names::short(&record.id), &record.config.hostname].map(str::to_owned);
+            let mut own = vec![record.name.clone(), names::short(&record.id).to_owned()];
+            if !self.is_named_like_a_service(record, &network.id) {
+                own.push(record.config.hostname.clone());
+            }
             records.extend(endpoint.addresses().map(|(address, _)| engine_dns::Record {
                 network: network.id.clone(),
                 address,
@@ -65,6 +69,15 @@ impl Daemon {
                 named_servers,
             }),
         })
+    }
+
+    /// Whether a container is a task whose host name belongs to a service in this network.
+    fn is_named_like_a_service(&self, record: &Record, network: &str) -> bool {
+        let hostname = record.config.hostname.to_ascii_lowercase();
+        if task_of(record).is_none() || hostname == names::short(&record.id) {
+            return false;
+        }
+        self.networks.overlays.network(network).is_some_and(|it| service_names(&it).contains(&hostname))
     }
 }
 

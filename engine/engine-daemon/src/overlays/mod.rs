@@ -33,6 +33,7 @@ use super::container::Container;
 use super::networks::Role;
 pub(crate) use attach::task_of;
 pub(crate) use ingress::GATEWAY_BRIDGE;
+pub(crate) use translate::service_names;
 
 const NETWORKS_FILE: &str = "networks.json";
 const STILL_IN_USE: &str = "it is removed once its containers have stopped";

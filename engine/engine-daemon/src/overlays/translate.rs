@@ -1,5 +1,6 @@
 //! Translates the agent's description of an overlay for the API, the kernel and the resolver. Pure.
 
+use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
 
 use engine_core::{Error, Result};
@@ -100,6 +101,13 @@ pub(super) fn topology(network: &Network) -> Topology {
     }
 }
 
+/// Returns the names and aliases of a network's services, in lower case. A task with such a host name is not listed under
+/// it, because a client that resolves the name once would keep an address that the next update takes away.
+pub(crate) fn service_names(network: &Network) -> BTreeSet<String> {
+    let names = network.services.iter().flat_map(|service| service.aliases.iter().chain([&service.name]));
+    names.map(|name| name.to_ascii_lowercase()).collect()
+}
+
 /// Returns the resolver entry with the names of services and of other machines' containers. Local containers have their
 /// own entries.
 pub(super) fn names(id: &str, network: &Network) -> Entry {
@@ -111,7 +119,15 @@ pub(super) fn names(id: &str, network: &Network) -> Entry {
     };
     let remote =
         network.endpoints.iter().filter(|endpoint| !endpoint.local && endpoint.owner != Owner::Balancer);
-    let mut records: Vec<_> = remote.map(|it| record(it.address, &it.names, it.names.first())).collect();
+    let of_services = service_names(network);
+    let mut records = Vec::new();
+    for endpoint in remote {
+        let mut names = endpoint.names.clone();
+        if matches!(endpoint.owner, Owner::Task(_)) {
+            names.retain(|name| !of_services.contains(&name.to_ascii_lowercase()));
+        }
+        records.push(record(endpoint.address, &names, endpoint.names.first()));
+    }
     for service in &network.services {
         let names: Vec<_> = [&service.name].into_iter().chain(&service.aliases).cloned().collect();
         let mut of_tasks: Vec<_> = names.iter().map(|name| format!("tasks.{name}")).collect();
