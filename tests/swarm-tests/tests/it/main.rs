@@ -2,6 +2,7 @@
 
 mod access;
 mod authority;
+mod compose;
 mod data;
 mod discovery;
 mod endpoint;
