@@ -5,10 +5,14 @@ use std::path::PathBuf;
 
 use serde_json::Value;
 
+use crate::defaults::Defaults;
+
 /// The label that makes an object part of a stack, for `docker stack ls`, `ps` and `rm`.
 pub const NAMESPACE_LABEL: &str = "com.docker.stack.namespace";
 /// The service label that records the image's name as the Compose file has it.
 pub const IMAGE_LABEL: &str = "com.docker.stack.image";
+/// The label of a config or secret that is named by its content. Its value is the [`StoredFile::plain_name`].
+pub const CONTENT_LABEL: &str = "rmachine.content-of";
 
 /// One Compose project, in the swarm's terms. Specs refer to networks, configs and secrets by name.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -107,6 +111,7 @@ pub struct Service {
     /// The services of this deployment that must be ready first.
     pub dependencies: Vec<Dependency>,
     pub lifetime: Lifetime,
+    pub(crate) defaults: Defaults,
 }
 
 /// How long a service's tasks run, which decides when a deployment stops waiting for them.
@@ -183,7 +188,7 @@ pub struct Origin {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Note {
-    /// The place in the Compose file, such as `services.web.expose`.
+    /// The place in the Compose file, such as `services.web.expose`, or several places with commas between them.
     pub path: String,
     pub text: String,
 }
