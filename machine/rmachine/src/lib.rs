@@ -10,6 +10,7 @@ extern crate quiet_stdout;
 mod cli;
 mod colour;
 mod commands;
+mod deploy;
 mod driver_flags;
 mod guide;
 mod image;

@@ -1,0 +1,4 @@
+//! Deploys a Compose project to a cluster.
+
+#[expect(dead_code, reason = "the command that calls it follows")]
+mod files;
