@@ -7,12 +7,16 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use http::StatusCode;
-use hyper::body::Incoming;
+use http_body_util::{BodyExt as _, StreamBody};
+use hyper::body::{Frame, Incoming};
 use net_transport::body::{self, BodyError};
 use net_transport::{Remote, Stream};
 use serde::de::DeserializeOwned;
+use stall_timeout::StallTimeout;
 use tokio::net::UnixStream;
 use tokio::time::timeout;
+use tokio_stream::StreamExt as _;
+use tokio_util::io::ReaderStream;
 
 use crate::{Messages, Request, error_message};
 
@@ -88,8 +92,40 @@ impl Client {
         Ok(Messages::new(self.stream(request).await?, self.limit))
     }
 
+    /// Loads an archive in the format of `docker save`. The client's timeout does not apply: the caller must end an
+    /// upload that has stalled.
+    pub async fn load_images(&self, archive: body::Body) -> Result<(), Error> {
+        #[derive(serde::Deserialize)]
+        struct Progress {
+            error: Option<String>,
+        }
+        let request = Request::post("/images/load").with("quiet", "1").encode()?.map(|_| archive);
+        let content = self.successful(self.remote.upload(request).await?).await?;
+        let mut messages = Messages::new(content, self.limit);
+        // The engine reports a bad archive after it has sent its status.
+        while let Some(Progress { error }) = messages.next_valid().await? {
+            if let Some(error) = error {
+                return Err(Error::Status(StatusCode::INTERNAL_SERVER_ERROR, error));
+            }
+        }
+        Ok(())
+    }
+
+    /// Loads an archive from a file. Fails if the engine makes no progress for `stall_timeout`.
+    pub async fn load_file(&self, archive: &Path, stall_timeout: Duration) -> Result<(), Error> {
+        const BUFFER: usize = 256 << 10;
+        let stall = StallTimeout::new(stall_timeout);
+        let chunks = ReaderStream::with_capacity(stall.watch(tokio::fs::File::open(archive).await?), BUFFER);
+        let body = StreamBody::new(chunks.map(|chunk| chunk.map(Frame::data)));
+        stall.run(self.load_images(body.boxed_unsync())).await?
+    }
+
     async fn open(&self, request: &Request) -> Result<Incoming, Error> {
-        let (head, content) = self.remote.send(request.encode()?).await?.into_parts();
+        self.successful(self.remote.send(request.encode()?).await?).await
+    }
+
+    async fn successful(&self, response: http::Response<Incoming>) -> Result<Incoming, Error> {
+        let (head, content) = response.into_parts();
         if head.status < StatusCode::BAD_REQUEST {
             return Ok(content);
         }

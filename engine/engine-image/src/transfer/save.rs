@@ -21,6 +21,14 @@ pub struct SaveItem {
     references: BTreeSet<Reference>,
     /// Guards that keep the layers in the store, because the image may be removed while it is being written.
     _layers: Vec<LayerHold>,
+    omitted: Vec<DiffId>,
+}
+
+impl SaveItem {
+    /// Leaves the files of these layers out of the archive, because its receiver has them.
+    pub fn omit_layers(&mut self, layers: &[DiffId]) {
+        self.omitted.extend(layers);
+    }
 }
 
 impl Store {
@@ -42,7 +50,12 @@ impl Store {
                 let item = found.entry(id).or_insert_with(|| {
                     let layers =
                         image.config.rootfs.diff_ids.iter().filter_map(|layer| self.hold_layer(layer));
-                    SaveItem { _layers: layers.collect(), image, references: BTreeSet::new() }
+                    SaveItem {
+                        _layers: layers.collect(),
+                        image,
+                        references: BTreeSet::new(),
+                        omitted: Vec::new(),
+                    }
                 });
                 item.references.extend(reference);
             }
@@ -77,7 +90,8 @@ impl Store {
 
     /// Writes the archive.
     pub fn save(&self, items: &[SaveItem], out: &mut impl Write) -> Result<()> {
-        let mut saver = Saver { store: self, out: Writer::new(out), written: BTreeSet::new() };
+        let written = items.iter().flat_map(|item| &item.omitted).copied().collect();
+        let mut saver = Saver { store: self, out: Writer::new(out), written };
         let mut index = Vec::new();
         let mut manifest = Vec::new();
         let mut repositories: BTreeMap<String, BTreeMap<String, String>> = BTreeMap::new();
@@ -136,7 +150,7 @@ fn descriptor(media_type: &str, digest: &Digest, size: u64) -> Value {
 struct Saver<'a, W: Write> {
     store: &'a Store,
     out: Writer<W>,
-    /// The blobs that are already in the archive.
+    /// The blobs that are already in the archive, or are left out of it.
     written: BTreeSet<Digest>,
 }
 

@@ -109,6 +109,7 @@ static ROUTES: &[Route] = &[
     route!("POST", "/_node/close", node::close),
     route!("GET", "/_node/attachments", node::attachments),
     route!("PUT", "/_node/containers/{name}/files", node::set_files(name)),
+    route!("GET", "/_node/layers", transfer::layers),
     route!("GET", "/_node/ports", node::ports),
     route!("GET", "/_node/volumes", node::volumes),
     route!("POST", "/_node/volumes", node::change_volume),

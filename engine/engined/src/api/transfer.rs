@@ -1,10 +1,11 @@
 //! The endpoints that transfer images: load, save, import, pull and push.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use engine_daemon::Daemon;
 use engine_image::pipe::{pipe, pipe_out};
-use engine_image::{ImageError, ImportOptions, Platform};
+use engine_image::{Digest, ImageError, ImportOptions, Platform};
 use http::StatusCode;
 use tokio::io::AsyncReadExt;
 
@@ -64,7 +65,12 @@ pub(super) async fn save_many(d: &Arc<Daemon>, call: &mut Call<'_>) -> ApiResult
 }
 
 async fn save(d: &Arc<Daemon>, call: &mut Call<'_>, names: Vec<String>) -> ApiResult {
-    let items = d.image_store().plan_save(&names)?;
+    let mut items = d.image_store().plan_save(&names)?;
+    // A manager that copies an image to another engine names the layers which that engine has.
+    let omitted = call.query.text("omit-layers").split_terminator(',').map(Digest::from_hex);
+    let omitted: Result<Vec<_>, _> = omitted.collect();
+    let omitted = omitted.map_err(|error| ApiError::bad(format!("invalid omit-layers: {error}")))?;
+    items.iter_mut().for_each(|item| item.omit_layers(&omitted));
     if let Some(platform) = call.platform("platform")? {
         names.iter().try_for_each(|name| d.image_for(name, Some(&platform)).map(drop))?;
     }
@@ -76,6 +82,13 @@ async fn save(d: &Arc<Daemon>, call: &mut Call<'_>, names: Vec<String>) -> ApiRe
         reply.send(&piece?).await?;
     }
     Ok(reply.end().await?)
+}
+
+/// Handles `GET /_node/layers`, which lists the digests of all images' layers.
+pub(super) async fn layers(d: &Arc<Daemon>, call: &mut Call<'_>) -> ApiResult {
+    let images = d.image_store().images();
+    let layers: BTreeSet<_> = images.iter().flat_map(|image| &image.config.rootfs.diff_ids).collect();
+    call.ok_json(&layers).await
 }
 
 pub(super) async fn create(d: &Arc<Daemon>, call: &mut Call<'_>) -> ApiResult {

@@ -206,15 +206,7 @@ pub(crate) async fn send(id: &str, to: &mut Connection) -> Result<()> {
 async fn load(archive: Connection, stall: &StallTimeout) -> Result<()> {
     let chunks = tokio_util::io::ReaderStream::with_capacity(stall.watch(archive), 1 << 16)
         .map_ok(hyper::body::Frame::data);
-    let request = Call::post("/images/load").with("quiet", "1").encode()?;
-    let stream = UnixStream::connect(ENGINE).await.context("the engine does not answer")?;
-    let mut connection = net_transport::client::Connection::open(Box::new(stream)).await?;
-    let response = connection.send(request.map(|_| StreamBody::new(chunks).boxed_unsync())).await?;
-    let is_accepted = response.status().is_success();
-    let text = net_transport::body::read(response.into_body(), 1 << 20).await?;
-    let text = String::from_utf8_lossy(&text);
-    ensure!(is_accepted && !text.contains("\"errorDetail\""), "the engine did not load it: {}", text.trim());
-    Ok(())
+    engine().load_images(StreamBody::new(chunks).boxed_unsync()).await.context("the engine did not load it")
 }
 
 /// Removes unused copied images, since kubelet collects only images that it pulled from a registry. The engine keeps

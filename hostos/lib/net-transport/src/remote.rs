@@ -8,7 +8,7 @@ use http::{Method, Request, Response};
 use hyper::body::Incoming;
 use net_tls::Tls;
 
-use crate::body::full;
+use crate::body::{Body, full};
 use crate::client::{Connection, Pool};
 use crate::dial::{Dialer, Dialing, HTTP1, Target};
 
@@ -50,10 +50,18 @@ impl Remote {
     pub async fn send(&self, request: Request<Bytes>) -> io::Result<Response<Incoming>> {
         if request.method() == Method::GET
             && let Some(connection) = self.pool.take()
-            && let Ok(response) = self.send_on(connection, request.clone()).await
+            && let Ok(response) = self.send_on(connection, request.clone().map(full)).await
         {
             return Ok(response);
         }
+        self.upload(request.map(full)).await
+    }
+
+    /// Sends a request with a streamed body on a new connection. The caller sets the deadline.
+    ///
+    /// # Errors
+    /// Fails if the connection cannot be opened, if it breaks, or if the body fails.
+    pub async fn upload(&self, request: Request<Body>) -> io::Result<Response<Incoming>> {
         let stream = (self.dial)().await?;
         let connection = Connection::open(stream).await.map_err(io::Error::other)?;
         self.send_on(connection, request).await.map_err(io::Error::other)
@@ -67,9 +75,9 @@ impl Remote {
     async fn send_on(
         &self,
         mut connection: Connection,
-        request: Request<Bytes>,
+        request: Request<Body>,
     ) -> hyper::Result<Response<Incoming>> {
-        let response = connection.send(request.map(full)).await?;
+        let response = connection.send(request).await?;
         self.pool.put(connection);
         Ok(response)
     }
