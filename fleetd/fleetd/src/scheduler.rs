@@ -13,11 +13,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use fleet_registry::{Change, Lead, Registry, RegistryError};
-use swarm_control::{Control, Leader};
+use swarm_control::Leader;
+use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use crate::departures::Departures;
 use crate::metrics::Metrics;
+use crate::swarm::Node;
 use crate::view::View;
 
 /// The TTL of the leader's lease. It is shorter than the minimum time left on a machine's lease. A dead leader is
@@ -44,16 +46,16 @@ pub async fn run(
     campaign(registry, machine, interval, grace, metrics, None).await;
 }
 
-/// Schedules units like [`run`], and also reconciles the swarm's tasks.
+/// Schedules units like [`run`], and also reconciles the swarm's tasks and images.
 pub(crate) async fn run_with_swarm(
     registry: Registry,
     machine: String,
     interval: Duration,
     grace: Duration,
     metrics: Arc<Metrics>,
-    control: Control,
+    node: Arc<Node>,
 ) {
-    campaign(registry, machine, interval, grace, metrics, Some(control)).await;
+    campaign(registry, machine, interval, grace, metrics, Some(node)).await;
 }
 
 async fn campaign(
@@ -62,7 +64,7 @@ async fn campaign(
     interval: Duration,
     grace: Duration,
     metrics: Arc<Metrics>,
-    control: Option<Control>,
+    node: Option<Arc<Node>>,
 ) {
     // After an outage of the store, machines need time to register again, and their units must not be moved meanwhile.
     // An outage that expires a machine's lease is noticed here, because it first ends the shorter leadership lease or
@@ -76,10 +78,16 @@ async fn campaign(
                 tracing::info!(machine = %machine, fence = lead.fence(), "scheduler leads");
                 metrics.leads();
                 let remaining_grace = grace.saturating_sub(troubled.elapsed());
-                let swarm = control
-                    .clone()
-                    .map(|control| Leader::new(control, lead.ownership().clone(), remaining_grace));
+                let swarm = node
+                    .as_ref()
+                    .map(|node| Leader::new(node.control.clone(), lead.ownership().clone(), remaining_grace));
+                // The set ends its task when it is dropped.
+                let mut images = JoinSet::new();
+                if let Some(node) = &node {
+                    images.spawn(Arc::clone(node).keep_images());
+                }
                 let ended = schedule(&registry, &lead, interval, troubled + grace, &metrics, swarm).await;
+                drop(images);
                 troubled = Instant::now();
                 metrics.leads_no_more();
                 if let Err(error) = ended {

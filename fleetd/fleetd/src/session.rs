@@ -137,13 +137,11 @@ impl Session {
         let grace = config.agent_ttl;
         let registry = self.registry.clone();
         let api = self.api.clone();
-        let control = self.node.as_ref().map(|node| node.control.clone());
+        let node = self.node.clone();
         self.spawn(async move {
             api.until_not_a_worker().await;
-            match control {
-                Some(control) => {
-                    scheduler::run_with_swarm(registry, id, interval, grace, metrics, control).await
-                }
+            match node {
+                Some(node) => scheduler::run_with_swarm(registry, id, interval, grace, metrics, node).await,
                 None => scheduler::run(registry, id, interval, grace, metrics).await,
             }
         });

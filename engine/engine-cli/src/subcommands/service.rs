@@ -136,7 +136,11 @@ pub(super) fn submit(
         }
     }
     spec::prune(&mut spec);
-    let path = old.map_or("/services/create".into(), update_path);
+    let mut path = old.map_or("/services/create".into(), update_path);
+    // By this parameter, which Docker's client sends too, a manager distinguishes an update from `service scale`.
+    if old.is_some() && options.is_given("image") {
+        path += "&registryAuthFrom=spec";
+    }
     let reply = client.send_with("POST", &path, &auth, Body::Json(&spec))?;
     let reply: Value = serde_json::from_slice(&reply.bytes()?).unwrap_or_default();
     items(&reply["Warnings"]).iter().for_each(|warning| eprintln!("{}", text(warning)));

@@ -41,6 +41,12 @@ fn least_stars(filters: &Filters) -> Result<i64, ApiError> {
 /// Handles `GET /distribution/NAME/json`.
 pub(super) async fn distribution(d: &Arc<Daemon>, call: &mut Call<'_>, name: &str) -> ApiResult {
     let reference = engine_image::Reference::parse(name).map_err(ImageError::from)?;
+    // The client would put the digest into a service's spec, and so replace the pushed image with the registry's.
+    if super::swarm::has_pushed_image(d, &reference.to_string()).await {
+        let message =
+            format!("{name} was pushed to the cluster, so its services do not use a registry's image");
+        return Err(ApiError::Status(http::StatusCode::CONFLICT, message));
+    }
     let auth = call.registry_auth();
     let found = d.resolve_remote(reference, auth).await?;
     let platforms: Vec<serde_json::Value> = found

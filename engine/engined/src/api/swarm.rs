@@ -30,6 +30,19 @@ pub(super) async fn forward(d: &Arc<Daemon>, call: &mut Call<'_>) -> ApiResult {
     }
 }
 
+/// Returns whether this engine is a manager's, and an image of this name was pushed to its cluster. A swarm that does not
+/// answer cannot create a service either, so its errors count as no.
+pub(super) async fn has_pushed_image(d: &Daemon, name: &str) -> bool {
+    const TIMEOUT: std::time::Duration = std::time::Duration::from_secs(20);
+    let query = async {
+        let request = Request::get(format!("/swarm/images?name={}", encode_path(name))).body(Bytes::new());
+        let (head, body) = d.send_to_swarm(request.ok()?).await.ok()?.into_parts();
+        let pushed: serde_json::Map<_, _> = serde_json::from_slice(&body.whole().await.ok()?).ok()?;
+        Some(head.status.is_success() && !pushed.is_empty())
+    };
+    tokio::time::timeout(TIMEOUT, query).await == Ok(Some(true))
+}
+
 async fn request_of(call: &mut Call<'_>) -> Result<Request<Bytes>, ApiError> {
     let head = &call.ex.head;
     // Some users leave the quotes in a filter unescaped, which is not valid in a URI.

@@ -81,7 +81,7 @@ pub const ROWS: &[Row] = &[
              /containers/json /containers/**/json /containers/**/logs /containers/**/stats
              /images/json /images/**/json /volumes /volumes/** /networks /networks/**
              /services /services/* /services/*/logs /tasks /tasks/* /tasks/*/logs /nodes /nodes/*
-             /secrets /secrets/* /configs /configs/*"),
+             /secrets /secrets/* /configs /configs/* /swarm/images"),
     row(Api::Docker, Deploy, "load images; change secrets, configs, overlays, and services without access to a host",
         "GET /distribution/**/json
          POST /auth /images/load /services/create /services/*/update /networks/create
@@ -93,7 +93,7 @@ pub const ROWS: &[Row] = &[
          GET /containers/**/top /containers/**/changes /containers/**/export /containers/**/archive
              /containers/**/attach/ws /exec/*/json /images/get /images/search /images/**/history /images/**/get
              /swarm /swarm/unlockkey /plugins/** /_node/attachments /_node/ports /_node/workstation/review
-             /_node/volumes
+             /_node/volumes /_node/layers
          POST /containers/create /containers/prune /containers/**/start /containers/**/stop /containers/**/restart
               /containers/**/kill /containers/**/pause /containers/**/unpause /containers/**/rename
               /containers/**/update /containers/**/wait /containers/**/attach /containers/**/resize
@@ -141,9 +141,9 @@ pub const ROWS: &[Row] = &[
     no_user(Api::Fleet, "register, renew the certificate and leave as a machine",
         "GET /swarm-node/ready /swarm-node/cluster-images
          POST join/renew /swarm-node/register /swarm-node/leave").and_workers(),
-    no_user(Api::Fleet, "the secrets of another machine's tasks, and the files of its volumes; requests from managers to nodes",
+    no_user(Api::Fleet, "the secrets and images of another machine's tasks, and the files of its volumes; requests from managers to nodes",
         "GET /swarm-node/data/*/* /swarm-node/machine-images /swarm-node/**
-         POST /swarm-node/volumes/*/*/* /swarm-node/volume-backups"),
+         POST /swarm-node/volumes/*/*/* /swarm-node/volume-backups /swarm-node/images"),
     row(Api::Store, Read, "read the keys that no rule closes; leases without closed keys; members, status and metrics",
         "GET /version /health /livez /livez/* /readyz /readyz/* /metrics /debug/vars
              /v2/keys/** /v2/members /v2/members/leader /v2/machines /v2/stats/* /v2/auth/enable /v1/clusters/*

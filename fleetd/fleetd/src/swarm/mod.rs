@@ -13,6 +13,7 @@
 //! | `duties` | performs the managers' recurring work |
 //! | `endpoint` | serves one Docker API for all nodes |
 //! | `tasks` | runs the agent, and stops or keeps the swarm tasks at shutdown |
+//! | `images` | copies the images that are in no registry, and removes unused ones |
 //! | `volumes` | moves, backs up and restores the data of volumes |
 //!
 //! After `docker swarm init` or `join`, a node is standalone: the engine runs fleetd, and fleetd runs kvd. fleetd and
@@ -26,6 +27,7 @@ mod error;
 mod follow;
 mod health;
 pub(crate) mod hosted;
+mod images;
 mod info;
 mod leave;
 mod membership;

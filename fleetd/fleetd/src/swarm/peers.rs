@@ -6,6 +6,7 @@
 //! | `GET ready` | any node | a manager | wait until the swarm counts the caller as ready |
 //! | `POST leave` | a node that leaves | another manager | announce that the caller is leaving |
 //! | `GET data/TASK/ID` | the task's node | a manager | fetch a secret or config |
+//! | `POST images` | a task's node | a manager | have the task's image copied to the caller |
 //! | `GET cluster-images` | a worker | a manager | list the cluster's protected images |
 //! | `GET machine-images` | a manager | any node | list the node's protected images |
 //! | `POST volumes/ID/TRANSFER/STEP` | the node that a volume moves to | the volume's node | list or fetch its files |
@@ -49,7 +50,7 @@ impl Node {
 
     async fn route_peer(&self, caller: &str, role: MemberRole, request: Request<Bytes>) -> Result<Reply> {
         let path: Vec<&str> = request.uri().path().trim_start_matches(PEER_PATH).split('/').collect();
-        if ["register", "ready", "leave", "data", "cluster-images"].contains(&path[0]) {
+        if ["register", "ready", "leave", "data", "images", "cluster-images"].contains(&path[0]) {
             ensure!(self.is_manager(), status(503, NOT_A_MANAGER));
             self.prepare().await?;
         }
@@ -65,6 +66,9 @@ impl Node {
             }
             ("POST", ["volumes", id, transfer, step]) => {
                 Box::pin(self.serve_volume(caller, [id, transfer, step], request.body().clone())).await
+            }
+            ("POST", ["images"]) => {
+                Box::pin(self.serve_image(caller, swarm_api::decode(request.body())?)).await
             }
             ("GET", ["cluster-images"]) => Ok(json(&Box::pin(self.images_of_cluster()).await?)),
             ("GET", ["machine-images"]) => {

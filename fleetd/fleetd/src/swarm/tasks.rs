@@ -26,7 +26,7 @@ impl Node {
             self.removed.store(false, Ordering::Relaxed);
             let client = self.membership.cluster.client().clone();
             tokio::select! {
-                () = swarm_agent::run_with_images(self.agent_config(), client, ttl, self.saved_images()) => {}
+                () = swarm_agent::run_with_provider(self.agent_config(), client, ttl, self.image_provider()) => {}
                 () = self.until_removed(&lease) => {}
             }
             tracing::warn!("this node was removed from the swarm: its tasks stop");

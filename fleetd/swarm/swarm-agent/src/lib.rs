@@ -31,6 +31,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use engine_client::Request;
 use http::Method;
+use swarm_core::images::Need;
 use swarm_store::{Assignments, MachineStore};
 use tokio::sync::{Notify, Semaphore, watch};
 use tokio::task::JoinSet;
@@ -57,6 +58,10 @@ pub type Secrets = Arc<dyn Fn(String, String) -> BoxFuture<Result<Bytes, String>
 
 /// Gives the engine an image that it lacks and that may be in no registry, if it can. The argument is the image's name.
 pub type ImageSource = Arc<dyn Fn(String) -> BoxFuture<()> + Send + Sync>;
+
+/// Gives the engine an image that a task needs, from another machine or a backup. It returns the image's id, or `None`
+/// if the cluster does not have the image.
+pub type ImageProvider = Arc<dyn Fn(Need) -> BoxFuture<Result<Option<String>, String>> + Send + Sync>;
 
 /// What the agent must know of its machine.
 #[derive(Clone)]
@@ -109,6 +114,26 @@ pub async fn run_with_images(
     ttl: Duration,
     source: Option<ImageSource>,
 ) {
+    let provider: ImageProvider = Arc::new(move |need| {
+        let request = source.as_ref().map(|source| source(need.name));
+        Box::pin(async move {
+            if let Some(request) = request {
+                request.await;
+            }
+            Ok(None)
+        })
+    });
+    run_with_provider(config, client, ttl, provider).await;
+}
+
+/// Runs the agent like [`run_with_ttl`]. `provider` is asked for a missing image that is pinned, that may have been
+/// pushed, or whose registry does not deliver it.
+pub async fn run_with_provider(
+    config: Config,
+    client: kv_client::Client,
+    ttl: Duration,
+    provider: ImageProvider,
+) {
     let agent = Arc::new(Agent {
         ttl,
         engine: Engine::new(&config.engine_socket),
@@ -118,7 +143,7 @@ pub async fn run_with_images(
         assignments: watch::Sender::default(),
         networks: watch::Sender::default(),
         reports: reports::Reports::default(),
-        images: images::Images::new(source),
+        images: images::Images::new(provider),
         volumes: volumes::Volumes::default(),
         starts: Semaphore::new(PARALLEL_STARTS),
         config,

@@ -12,6 +12,7 @@ mod container;
 mod decode;
 mod error;
 mod id;
+pub mod images;
 pub mod mesh;
 mod network;
 mod node;

@@ -17,7 +17,7 @@ use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 pub use autoscale::{Replica, Replicas};
 use bytes::Bytes;
@@ -97,6 +97,17 @@ impl Control {
     /// Calls `look` with the state as last seen. This needs no quorum.
     pub fn last_seen<T>(&self, look: impl FnOnce(&swarm_core::State) -> T) -> T {
         look(&self.mirror.borrow().state)
+    }
+
+    /// Waits until `holds` is true for the state as last seen. It is called after each change, but at most once in
+    /// `interval`.
+    pub async fn until(&self, interval: Duration, holds: impl Fn(&swarm_core::State) -> bool) {
+        let mut mirror = self.mirror.subscribe();
+        while !holds(&mirror.borrow_and_update().state) {
+            // `self` holds the sender, so the channel cannot close.
+            let _ = mirror.changed().await;
+            tokio::time::sleep(interval).await;
+        }
     }
 
     /// Returns the reservations of tasks and plain containers on each machine, as last seen.

@@ -2,7 +2,8 @@
 //!
 //! [`admit`] checks what users request. The leader's [`Orchestrator`] turns services into tasks, and uses
 //! [`placement`], which knows nothing of services. [`render`] and [`explain`] present the state. [`volumes`] decides
-//! where the user's data is, and [`homes`] remember which volumes each replica has used.
+//! where the user's data is, and [`homes`] remember which volumes each replica has used. [`images`] pins and
+//! keeps the images that are in no registry.
 
 mod addresses;
 pub mod admit;
@@ -11,6 +12,7 @@ pub mod defaults;
 pub mod encryption;
 pub mod explain;
 pub mod homes;
+pub mod images;
 mod leftovers;
 mod orchestrator;
 pub mod placement;

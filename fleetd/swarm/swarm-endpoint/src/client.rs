@@ -16,7 +16,7 @@ use crate::Result;
 
 /// The status of errors that mean that an engine did not answer.
 pub(crate) const UNREACHABLE: u16 = 502;
-const LONGEST_DOCUMENT: usize = 32 << 20;
+pub(crate) const LONGEST_DOCUMENT: usize = 32 << 20;
 
 pub(crate) type Response = http::Response<Incoming>;
 

@@ -10,6 +10,7 @@ use engine_api::ApiVersion;
 use net_transport::client::{Connection, Pool};
 use serde::Deserialize;
 use serde_json::{Value, json};
+use swarm_api::images::marker;
 use swarm_api::{ApiError, Labels, NodeRole};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
@@ -137,7 +138,12 @@ impl Engine {
     /// Returns the engine's address. This is `HOST:PORT` for an engine from a discovery list, and only the host for the
     /// engine of a swarm node.
     pub(crate) fn address(&self) -> String {
-        if self.id.contains(':') { self.id.clone() } else { self.host() }
+        if self.is_listed() { self.id.clone() } else { self.host() }
+    }
+
+    /// Returns whether the engine is from a discovery list, and not a swarm node's.
+    pub(crate) fn is_listed(&self) -> bool {
+        self.id.contains(':')
     }
 
     /// Keeps the health up to date. Never returns.
@@ -216,6 +222,28 @@ impl Engine {
         let response = connection.send(request).await.inspect_err(|_| self.pool.clear());
         self.pool.put(connection);
         response.map_err(|error| broken(std::error::Error::source(&error).unwrap_or(&error)))
+    }
+
+    /// Copies an image from another engine, and marks it so that the cluster removes it when it is no longer used.
+    pub(crate) async fn copy_image(&self, sender: &Self, name: &str, id: &str) -> Result<()> {
+        let failed = |error: &dyn std::error::Error| ApiError::new(500, error_causes::with_causes(error));
+        let receiver = self.client();
+        let copy = async {
+            image_copy::copy(&sender.client(), &receiver, id).await.map_err(|error| failed(&error))?;
+            image_copy::tag(&receiver, id, &marker(name, id)).await.map_err(|error| failed(&error))
+        };
+        self.while_up(sender.while_up(copy)).await
+    }
+
+    fn client(&self) -> engine_client::Client {
+        let cluster = Arc::clone(&self.cluster);
+        let member = lock(&self.member).clone();
+        let remote = net_transport::Remote::new(1, move || {
+            let cluster = Arc::clone(&cluster);
+            let member = member.clone();
+            Box::pin(async move { cluster.connect(&member).await.map_err(std::io::Error::other) })
+        });
+        engine_client::Client::new(remote, READ_TIMEOUT, client::LONGEST_DOCUMENT)
     }
 
     /// Runs `work`, and abandons it as soon as the engine is down.

@@ -34,6 +34,10 @@ pub const PASS: &str = "/_rmachine/swarm/state/pass";
 pub const MESH: &str = "/_rmachine/swarm/state/mesh/";
 /// The prefix of the volumes' records, which is followed by a volume's id.
 pub const VOLUMES: &str = "/_rmachine/swarm/state/mesh/volume/";
+/// The prefix of the records of pushed images, `NAME@ARCHITECTURE`. It is outside [`ROOT`].
+pub const IMAGES: &str = "/_rmachine/images/";
+/// The key with which an administrator sets how long an unused image is kept, such as `48h`.
+pub const IMAGE_RETENTION: &str = "/_rmachine/images/retention";
 
 /// Returns the key prefix under which the ids of a pushed image are stored, one key for each architecture. The prefix
 /// is outside [`ROOT`]. Returns `None` for a name with a digest.
@@ -41,9 +45,7 @@ pub fn builds_of(image: &str) -> Option<String> {
     if image.contains('@') {
         return None;
     }
-    let name = image.strip_prefix("docker.io/").unwrap_or(image);
-    let name = name.strip_prefix("library/").unwrap_or(name);
-    Some(format!("/_rmachine/images/{}@", name.strip_suffix(":latest").unwrap_or(name)))
+    Some(format!("{IMAGES}{}@", swarm_api::images::short_name(image)))
 }
 
 /// The prefix of what the leader assigns to a machine.

@@ -17,7 +17,7 @@ use crate::engine::{Result, convert, invalid};
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub(super) struct CreateRequest<'a> {
-    image: &'a str,
+    pub(super) image: &'a str,
     entrypoint: Option<Vec<String>>,
     cmd: Option<Vec<String>>,
     env: &'a [String],

@@ -5,6 +5,7 @@ use engine_client::Request;
 use engine_node_api::volumes::Change;
 use swarm_api::agent::Assignment;
 use swarm_api::settings::{CONTENT, ContainerSettings};
+use swarm_core::images::Need;
 
 use crate::Agent;
 use crate::engine::{EngineError, Result, found, invalid};
@@ -12,7 +13,7 @@ use crate::engine::{EngineError, Result, found, invalid};
 /// Gets the images that the task mounts.
 pub(super) async fn fetch_files(agent: &Agent, settings: &ContainerSettings) -> Result<()> {
     for (target, image) in &settings.files {
-        let fetched = agent.images.ensure(&agent.engine, image, "").await;
+        let fetched = agent.images.ensure(&agent.engine, &Need::named(image), "").await;
         fetched.map_err(explain(format!("could not get the files for {target}")))?;
     }
     Ok(())
@@ -35,7 +36,7 @@ pub(super) async fn seed_volumes(
             mounts.flat_map(|mount| &mount.volume_options).flat_map(|it| it.labels.clone()).collect();
         let change = Change::Seed { name: name.clone(), image: image.clone(), path: CONTENT.into(), labels };
         let seed = async {
-            agent.images.ensure(engine, image, "").await?;
+            agent.images.ensure(engine, &Need::named(image), "").await?;
             engine.send(Request::post("/_node/volumes"), &change).await
         };
         seed.await.map_err(explain(format!("could not copy the first data into volume {name}")))?;

@@ -13,6 +13,7 @@ use http::{Method, StatusCode};
 use swarm_api::agent::{Assignment, FINISHED_UNWATCHED, File};
 use swarm_api::settings::ContainerSettings;
 use swarm_api::{ContainerStatus, TaskState, TaskStatus};
+use swarm_core::images::Need;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
@@ -126,9 +127,9 @@ impl Runner {
         let agent = &self.agent;
         let settings = ContainerSettings::of(&assignment.container).map_err(invalid)?;
         let prepare = async {
-            let image = &assignment.container.image;
+            let need = Need::of(&assignment.container);
             let auth = &assignment.registry_auth;
-            let pull_error = agent.images.ensure(&agent.engine, image, auth).await?;
+            let image = agent.images.ensure(&agent.engine, &need, auth).await?;
             data::fetch_files(agent, &settings).await?;
             let networks = network::wait_for(agent, assignment).await?;
             volumes::admit(agent, assignment, Moment::Create).await?;
@@ -137,18 +138,20 @@ impl Runner {
                 return Ok(None);
             }
             data::seed_volumes(agent, assignment, &settings).await?;
-            Ok(Some((pull_error, networks)))
+            Ok(Some((image, networks)))
         };
-        let Some((pull_error, networks)) = self.unless_cancelled(prepare).await?.flatten() else {
+        let Some((image, networks)) = self.unless_cancelled(prepare).await?.flatten() else {
             sleep(RETRY).await;
             return Ok(());
         };
         let message = &mut self.status.message;
         message.truncate(message.find(plan::LOCAL_IMAGE).unwrap_or(message.len()));
-        message.extend(pull_error.map(|error| format!("{}{error}", plan::LOCAL_IMAGE)));
+        message.extend(image.pull_error.as_ref().map(|error| format!("{}{error}", plan::LOCAL_IMAGE)));
         let request = Request::post("/containers/create").with("name", &assignment.name);
         let _permit = agent.starts.acquire().await;
-        match agent.engine.send(request, &create::request(assignment, &settings, &networks)?).await {
+        let mut body = create::request(assignment, &settings, &networks)?;
+        body.image = image.reference(&agent.engine, body.image).await?;
+        match agent.engine.send(request, &body).await {
             // An earlier agent was killed, and its request to create this container is still in progress.
             Err(EngineError::Status(StatusCode::CONFLICT, error)) if error.contains(&assignment.name) => {
                 Err(EngineError::Unavailable(error))
@@ -186,8 +189,7 @@ impl Runner {
         }
         match agent.engine.call(Request::post(format!("/containers/{container}/start"))).await {
             Err(EngineError::Status(_, error)) => {
-                let cause =
-                    images::platform_mismatch(&agent.engine, &assignment.container.image, &error).await;
+                let cause = images::platform_mismatch(&agent.engine, container, &error).await;
                 Err(invalid(format!("{}: {error}", cause.as_deref().unwrap_or("starting container failed"))))
             }
             other => other.map(drop),

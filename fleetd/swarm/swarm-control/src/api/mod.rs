@@ -63,6 +63,7 @@ async fn route(control: &Control, call: &Call) -> Result<Response> {
         ("POST", ["networks", "prune"]) => networks::prune(control, call).await,
         ("GET", ["networks", term]) => networks::inspect(control, call, term).await,
         ("DELETE", ["networks", term]) => networks::remove(control, term).await,
+        ("GET", ["swarm", "images"]) => builds::list(control, call).await,
         ("GET", ["events"]) => streams::events(control, call),
         _ => Err(ApiError::new(404, "page not found")),
     }

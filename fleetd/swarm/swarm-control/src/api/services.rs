@@ -4,7 +4,7 @@ use http::StatusCode;
 use swarm_api::{ApiError, Service, ServiceSpec};
 use swarm_core::admit::{check_version, find, services};
 use swarm_core::registry_auth::Stored;
-use swarm_core::{Change, ServiceRecord, defaults, render};
+use swarm_core::{Change, ServiceRecord, defaults, images, render};
 
 use super::{Call, Response, builds, created, empty, ok};
 use crate::{Control, Result, new_id, now};
@@ -44,10 +44,11 @@ pub(super) async fn inspect(control: &Control, call: &Call, term: &str) -> Resul
 
 pub(super) async fn create(control: &Control, call: &Call) -> Result<Response> {
     let id = new_id();
-    let spec = call.body::<ServiceSpec>()?;
+    let mut spec = call.body::<ServiceSpec>()?;
     let auth = call.registry_auth().unwrap_or_default();
     crate::autoscale::check_labels(&spec)?;
-    let spec = builds::with_label(control, spec).await?;
+    let pushed = builds::of(control, &spec).await?;
+    images::pin(&mut spec, None, &pushed, false);
     control
         .write(&mut |state| services::create(state, id.clone(), spec.clone(), auth.clone(), now()).map(store))
         .await?;
@@ -58,7 +59,9 @@ pub(super) async fn update(control: &Control, call: &Call, term: &str) -> Result
     let spec = call.body::<ServiceSpec>()?;
     let version = call.version("service")?;
     crate::autoscale::check_labels(&spec)?;
-    let spec = builds::with_label(control, spec).await?;
+    let pushed = builds::of(control, &spec).await?;
+    // `docker service update` always says where the credentials come from, and `docker service scale` never does.
+    let is_service_update = call.registry_auth().is_some() || !call.query.text("registryAuthFrom").is_empty();
     let mut drops_credentials = false;
     control
         .write(&mut |state| {
@@ -68,7 +71,9 @@ pub(super) async fn update(control: &Control, call: &Call, term: &str) -> Result
                 "" | "none" => {
                     let auth = registry_auth(call, old, &spec)?;
                     drops_credentials = auth.is_empty() && !old.registry_auth.is_empty();
-                    services::update(state, old, spec.clone(), auth, now())
+                    let mut spec = spec.clone();
+                    images::pin(&mut spec, Some(&old.spec), &pushed, is_service_update);
+                    services::update(state, old, spec, auth, now())
                 }
                 "previous" => {
                     services::roll_back(state, old, "manually requested rollback".to_owned(), now())

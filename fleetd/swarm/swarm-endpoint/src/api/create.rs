@@ -21,6 +21,8 @@ use crate::{Endpoint, Result};
 /// The CPU weight of a container that reserves all CPUs of its machine.
 const FULL_SHARES: i64 = 1024;
 
+const COPY_BY_HAND: &str = "`docker save IMAGE | docker load` copies it to all machines";
+
 /// A container that is to be created.
 struct Order {
     request: Request,
@@ -29,6 +31,8 @@ struct Order {
     needs: Needs,
     /// The machines that have the image.
     holders: BTreeSet<String>,
+    /// The machine and the id of an image that is in no registry, if other machines may get a copy.
+    original: Option<(Arc<Engine>, String)>,
 }
 
 enum Attempt {
@@ -46,7 +50,7 @@ pub(super) async fn create(mut call: Call<'_>) -> Result {
     let mut created = loop {
         match endpoint.engines.with_name(order.name(), order.attempt(endpoint, &engines)).await? {
             Attempt::Created(created) => break created,
-            Attempt::LacksImage(engine) => order.pull(&engine).await,
+            Attempt::LacksImage(engine) => order.fetch(&engine).await,
         }
     };
     if order.wants_rescheduling() {
@@ -75,7 +79,14 @@ impl Order {
         *field(&mut document, "Env") = json!(config.env);
         *field(&mut document, "Labels") = json!(config.labels);
         let needs = Needs { usage, expressions, ..Needs::default() };
-        Ok(Self { request: call.request.clone(), document, config, needs, holders: BTreeSet::new() })
+        Ok(Self {
+            request: call.request.clone(),
+            document,
+            config,
+            needs,
+            holders: BTreeSet::new(),
+            original: None,
+        })
     }
 
     fn name(&self) -> &str {
@@ -120,7 +131,7 @@ impl Order {
 
     /// Finds the machines that have the image. If no machine has it, the response is 404, and the client then pulls the
     /// image with its credentials. An image that did not come from a registry is never pulled, since the registry may
-    /// have an unrelated image of the same name.
+    /// have an unrelated image of the same name. It is copied instead, if a trusted machine has it.
     async fn locate_image(&mut self, engines: &Engines) -> Result {
         let found = images::find(engines, &self.config.image).await?;
         self.holders = ids(&found);
@@ -128,8 +139,15 @@ impl Order {
             "" => found.iter().map(|(_, image)| image.architecture.clone()).collect(),
             platform => platform.split('/').map(str::to_owned).collect(),
         };
-        if found[0].1.repo_digests.is_empty() {
-            self.require_image("`docker save IMAGE | docker load` copies it to all machines");
+        let (engine, image) = &found[0];
+        if !image.repo_digests.is_empty() {
+            return Ok(());
+        }
+        // The engines of a classic swarm have no leader that would remove the copies.
+        if images::is_trusted(engine, &self.config.image) && !engine.is_listed() {
+            self.original = Some((Arc::clone(engine), image.id.clone()));
+        } else {
+            self.require_image(COPY_BY_HAND);
         }
         Ok(())
     }
@@ -138,6 +156,19 @@ impl Order {
         self.needs
             .required
             .push((format!("the image {} ({remark})", self.config.image), self.holders.clone()));
+    }
+
+    async fn fetch(&mut self, engine: &Engine) {
+        let Some((sender, id)) = self.original.take() else { return self.pull(engine).await };
+        match engine.copy_image(&sender, &self.config.image, &id).await {
+            Ok(()) => {
+                // The copy does not get the name, under which it would outlive the next build.
+                *field(&mut self.document, "Image") = id.into();
+                self.holders = [engine.id.clone(), sender.id.clone()].into();
+                self.require_image(COPY_BY_HAND);
+            }
+            Err(error) => self.require_image(&format!("the copy failed: {}", engine.blame(error))),
+        }
     }
 
     async fn pull(&mut self, engine: &Engine) {

@@ -19,7 +19,7 @@ use crate::{Result, lock};
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub(super) struct Image {
-    id: String,
+    pub(super) id: String,
     parent: String,
     created: Timestamp,
     pub(super) architecture: String,
@@ -43,7 +43,7 @@ pub(super) async fn find(engines: &Engines, name: &str) -> Result<Answers<Image>
 
 /// Returns whether an engine's copy of an image is trusted. Managers are always trusted. A worker could claim to have
 /// any image, so it is trusted only for images that a user built on that worker.
-fn is_trusted(engine: &Engine, image: &str) -> bool {
+pub(super) fn is_trusted(engine: &Engine, image: &str) -> bool {
     engine.is_manager() || lock(&engine.inventory).built.contains(repository(image))
 }
 

@@ -87,10 +87,9 @@ fn images(client: &Client<'_>, worker: &Node) {
     build("one", "--build-arg constraint:node==node2");
     worker.must("docker image inspect app");
     assert_eq!(client.must("docker run --rm app"), "one");
-    client.refuses("docker create -e constraint:node==node1 app", "node1 does not have the image app");
+    assert_eq!(client.must("docker run --rm -e constraint:node==node1 app"), "one");
     assert_eq!(client.must("docker save app | docker load -q"), "Loaded image: app:latest");
     assert_eq!(client.must("docker images app --format '{{.Tag}}'"), "latest");
-    assert_eq!(client.must("docker run --rm -e constraint:node==node1 app"), "one");
     build("two", "");
     assert_eq!(client.must("docker run --rm -e constraint:node==~node2 app"), "two");
     build("three", "--build-arg constraint:node==node2");

@@ -1,36 +1,33 @@
-//! Keeps the images that `rmachine image push` has sent, and that services use, in the bucket.
+//! Keeps the images that services use, and that are in no registry, in the bucket.
 //!
 //! The leader saves them after each upload of the store. All are in one repository, so builds share their layers. Each
 //! has a snapshot with the image's id as its tag, whose time says when a service last used it. A machine loads an image
 //! when one of its tasks lacks it. Only the leader writes, so that no worker can plant an image on other machines.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Context as _, bail, ensure};
+use anyhow::{Context as _, ensure};
 use backup_core::Upload;
 use backup_core::volumes::expired_images;
 use engine_client::{Client, Request};
 use http::StatusCode;
-use http_body_util::{BodyExt as _, StreamBody};
-use hyper::body::Frame;
+use http_body_util::BodyExt as _;
 use restic_format::{Error, Repository, Snapshot, Writer};
 use serde::Deserialize;
-use stall_timeout::StallTimeout;
-use swarm_agent::ImageSource;
+use swarm_api::images::marker;
+use swarm_core::images::{Need, needs};
 use swarm_core::platforms::image_architecture;
 use swarm_store::keys;
 use time::OffsetDateTime;
 use tokio::io::AsyncWriteExt as _;
 use tokio::time::timeout;
-use tokio_stream::StreamExt as _;
-use tokio_util::io::ReaderStream;
 use volume_copy::Progress;
 
 use super::bucket::directly;
-use super::calls::{Access, Call};
+use super::calls::{Access, Call, is_final};
 use super::restore::{check_space, empty};
 use super::storage::{Bridge, failed};
 use crate::swarm::{Node, Result};
@@ -39,7 +36,6 @@ use crate::swarm::{Node, Result};
 const ARCHIVE: &str = "image.tar";
 /// How long the engine may be silent while it packs or unpacks an image.
 const STALL_TIMEOUT: Duration = Duration::from_mins(10);
-const BUFFER: usize = 256 << 10;
 
 /// The repository of the images, as the leader uses it.
 struct Library<'a> {
@@ -68,15 +64,15 @@ impl Library<'_> {
 }
 
 impl Node {
-    /// Saves the pushed images that services use, and forgets those that no backup of the store needs any more. One
+    /// Saves the pinned images of services, and forgets those that no backup of the store needs any more. One
     /// image's failure does not keep the others from being saved.
     pub(crate) async fn save_images(
-        &self,
+        self: &Arc<Self>,
         upload: &Upload,
         uploader: &str,
         oldest_store_backup: i64,
     ) -> Result<()> {
-        let wanted = self.pushed_images_in_use().await?;
+        let wanted = self.images_in_use().await?;
         let repository = self.image_repository().await?;
         if wanted.is_empty() && self.working_password(&upload.bucket, &repository).await?.is_none() {
             return Ok(());
@@ -87,10 +83,16 @@ impl Node {
             Library { upload, repository, password, writer: format!("{cluster}{}", self.machine()) };
         let saved = library.write(|repository, _| repository.snapshots()).await?;
         let mut outcome = Ok(());
-        for (image, builds) in &wanted {
-            let result = self.save_builds(&library, &saved, builds).await;
-            outcome =
-                outcome.and(result.with_context(|| format!("the store is saved, but not the image {image}")));
+        let mut done = BTreeMap::new();
+        for (need, is_current) in &wanted {
+            let result = self.save_builds(&library, &saved, need, &mut done).await;
+            match result.with_context(|| format!("the store is saved, but not the image {}", need.name)) {
+                // Only a rollback needs this image, and the user could not make up for its loss.
+                Err(error) if !is_current => {
+                    tracing::warn!(error = %format!("{error:#}"), "an image is not backed up")
+                }
+                result => outcome = outcome.and(result),
+            }
         }
         let prune = library.write(move |repository, writer| {
             let mut own = repository.snapshots()?;
@@ -111,19 +113,34 @@ impl Node {
         outcome.and(prune.await.context("the store is saved, but old images could not be deleted"))
     }
 
-    /// Saves the builds of one image. The leader has only the build for its own architecture, so one must suffice.
-    async fn save_builds(&self, library: &Library<'_>, saved: &[Snapshot], builds: &[String]) -> Result<()> {
-        let mut count = 0;
-        for id in builds {
-            if let Some(snapshot) = newest_of(saved, id).map(|snapshot| snapshot.id) {
-                library.write(move |_, writer| writer.renew(snapshot, OffsetDateTime::now_utc())).await?;
-            } else if !self.save_build(library, id).await? {
-                tracing::warn!(image = %id, "a pushed image is not backed up, because the leader lacks it");
+    /// Saves the builds of one image, of which one must suffice. `done` has the result for each id of this upload.
+    async fn save_builds(
+        self: &Arc<Self>,
+        library: &Library<'_>,
+        saved: &[Snapshot],
+        need: &Need,
+        done: &mut BTreeMap<String, bool>,
+    ) -> Result<()> {
+        for id in &need.ids {
+            if done.contains_key(id) {
                 continue;
             }
-            count += 1;
+            let mut is_saved = true;
+            if let Some(snapshot) = newest_of(saved, id).map(|snapshot| snapshot.id) {
+                library.write(move |_, writer| writer.renew(snapshot, OffsetDateTime::now_utc())).await?;
+            } else {
+                // The copy to the leader's own engine checks what another machine sends.
+                let mut build = need.clone();
+                build.ids = vec![id.clone()];
+                self.provide_image(self.machine(), &build).await?;
+                is_saved = self.save_build(library, id).await?;
+            }
+            if !is_saved {
+                tracing::warn!(image = %id, "an image is not backed up, because no machine that is up has it");
+            }
+            done.insert(id.clone(), is_saved);
         }
-        ensure!(count > 0, "the leader does not have it; push it again with `rmachine image push`");
+        ensure!(need.ids.iter().any(|id| done[id]), "no machine that is up has it; deploy or push it again");
         Ok(())
     }
 
@@ -149,18 +166,24 @@ impl Node {
         Ok(true)
     }
 
-    /// Returns the ids of the builds of each pushed image that a service uses.
-    async fn pushed_images_in_use(&self) -> Result<BTreeMap<String, Vec<String>>> {
-        let names = self.control.read(|state| {
-            let specs =
-                state.services.values().filter_map(|it| it.spec.task_template.container_spec.as_ref());
-            Ok(BTreeSet::from_iter(specs.map(|container| container.image.clone())))
+    /// Returns the pinned and the pushed images that services use. An image that only previous specs use has `false`.
+    async fn images_in_use(&self) -> Result<BTreeMap<Need, bool>> {
+        let all = self.control.read(|state| {
+            let services = || state.services.values();
+            let previous = services().filter_map(|service| Some((service.previous_spec.as_ref()?, false)));
+            let mut all = BTreeMap::new();
+            for (spec, is_current) in previous.chain(services().map(|service| (&service.spec, true))) {
+                all.extend(needs(&spec.task_template).into_iter().map(|need| (need, is_current)));
+            }
+            Ok(all)
         });
         let mut images = BTreeMap::new();
-        for image in names.await? {
-            let builds = self.builds(&image).await?;
-            if !builds.is_empty() {
-                images.insert(image, builds.into_values().collect());
+        for (mut need, is_current) in all.await? {
+            if need.ids.is_empty() && is_current {
+                need.ids = self.control.pushed_ids(&need.name).await?;
+            }
+            if !need.ids.is_empty() {
+                *images.entry(need).or_default() |= is_current;
             }
         }
         Ok(images)
@@ -186,40 +209,55 @@ impl Node {
         Ok(backup_store::volumes::images_of(&self.record().await?.swarm.id))
     }
 
-    /// Returns the agent's source of missing images. Only an rmachine cluster has backups.
-    pub(in crate::swarm) fn saved_images(self: &Arc<Self>) -> Option<ImageSource> {
-        if self.membership.setup.standalone {
-            return None;
+    /// Loads an image from the bucket, and returns its id. Returns `None` if the bucket does not have the image.
+    pub(in crate::swarm) async fn load_image(self: &Arc<Self>, need: &Need) -> Result<Option<String>> {
+        if need.name.contains('@') {
+            return Ok(None);
         }
-        let node = Arc::clone(self);
-        Some(Arc::new(move |image| {
-            let node = Arc::clone(&node);
-            Box::pin(async move {
-                // The agent then tries a registry, and the task shows why that has failed.
-                if let Err(error) = node.load_image(&image).await {
-                    tracing::warn!(%image, error = %format!("{error:#}"), "could not look for an image in the backups");
-                }
-            })
-        }))
+        let own = std::env::consts::ARCH;
+        let find = Call::FindImage { image: need.name.clone(), architecture: own.to_owned() };
+        let newest_push = self.call_gateway_for::<Option<String>>(find).await?;
+        let ids = if need.ids.is_empty() { Vec::from_iter(newest_push.clone()) } else { need.ids.clone() };
+        if ids.is_empty() {
+            return Ok(None);
+        }
+        let access = match self.call_gateway_for::<Option<Access>>(Call::OpenImages).await {
+            Ok(Some(access)) => access,
+            Ok(None) => return Ok(None),
+            // The cluster has no bucket.
+            Err(error) if is_final(&error) => return Ok(None),
+            Err(error) => return Err(error),
+        };
+        let engine = Client::local(&self.membership.engine_socket(), STALL_TIMEOUT);
+        let mut loaded = None;
+        for id in ids {
+            if !self.load_build(&access, &engine, &id).await? {
+                continue;
+            }
+            image_copy::tag(&engine, &id, &marker(&need.name, &id))
+                .await
+                .context("could not tag the image")?;
+            if newest_push.as_ref() == Some(&id) {
+                image_copy::tag(&engine, &id, &need.name).await.context("could not name the image")?;
+            }
+            tracing::info!(image = %need.name, %id, "image loaded from the backups");
+            let image = image_copy::inspect(&engine, &id).await?;
+            loaded = Some(id);
+            if image.is_some_and(|image| image.architecture == image_architecture(own)) {
+                break;
+            }
+        }
+        Ok(loaded)
     }
 
-    /// Loads an image from the bucket, if it is there.
-    async fn load_image(self: &Arc<Self>, image: &str) -> Result<()> {
-        if keys::builds_of(image).is_none() {
-            return Ok(());
-        }
-        let find =
-            Call::FindImage { image: image.to_owned(), architecture: std::env::consts::ARCH.to_owned() };
-        let Some(id) = self.call_gateway_for::<Option<String>>(find).await? else { return Ok(()) };
-        let Some(access) = self.call_gateway_for::<Option<Access>>(Call::OpenImages).await? else {
-            return Ok(());
-        };
+    /// Returns false if the bucket lacks the build.
+    async fn load_build(self: &Arc<Self>, access: &Access, engine: &Client, id: &str) -> Result<bool> {
         let _turn = self.volume_backups.loading_image.lock().await;
         let scratch = self.scratch("loaded-image").await?;
         let directory = scratch.0.clone();
-        let tag = id.clone();
+        let tag = id.to_owned();
         let progress = Progress::default();
-        let download = self.with_repository(&access, &progress, move |repository, bridge| {
+        let download = self.with_repository(access, &progress, move |repository, bridge| {
             let snapshots = repository.snapshots()?;
             let Some(snapshot) = newest_of(&snapshots, &tag) else { return Ok(false) };
             // The engine needs as much again for the unpacked layers.
@@ -227,14 +265,13 @@ impl Node {
             repository.restore(snapshot, &directory, &mut |_, _| bridge.check()).map(|()| true)
         });
         if !download.await? {
-            bail!("it was pushed after the last backup");
+            return Ok(false);
         }
-        let socket = self.membership.engine_socket();
-        import(&socket, &scratch.0.join(ARCHIVE)).await?;
-        let tag = Request::post(format!("/images/{id}/tag")).with("repo", image);
-        Client::local(&socket, STALL_TIMEOUT).call(&tag).await.context("could not name the image")?;
-        tracing::info!(%image, "image loaded from the backups");
-        Ok(())
+        engine
+            .load_file(&scratch.0.join(ARCHIVE), STALL_TIMEOUT)
+            .await
+            .context("the engine did not load it")?;
+        Ok(true)
     }
 
     /// Returns an empty directory on the engine's disk. What a killed fleetd has left there is deleted now.
@@ -268,26 +305,4 @@ async fn export(engine: &Client, id: &str, path: &Path) -> Result<()> {
         file.write_all(&frame?.into_data().unwrap_or_default()).await?;
     }
     Ok(file.flush().await?)
-}
-
-async fn import(socket: &Path, path: &Path) -> Result<()> {
-    let stall = StallTimeout::new(STALL_TIMEOUT);
-    let chunks = ReaderStream::with_capacity(stall.watch(tokio::fs::File::open(path).await?), BUFFER);
-    let body = StreamBody::new(chunks.map(|chunk| chunk.map(Frame::data))).boxed_unsync();
-    let request = Request::post("/images/load").with("quiet", "1").encode()?.map(|_| body);
-    let load = async {
-        let stream = tokio::net::UnixStream::connect(socket).await.context("the engine does not answer")?;
-        let mut connection = net_transport::client::Connection::open(Box::new(stream)).await?;
-        let response = connection.send(request).await?;
-        let is_accepted = response.status().is_success();
-        let text = net_transport::body::read(response.into_body(), 1 << 20).await?;
-        let text = String::from_utf8_lossy(&text);
-        ensure!(
-            is_accepted && !text.contains("\"errorDetail\""),
-            "the engine did not load it: {}",
-            text.trim()
-        );
-        Ok(())
-    };
-    stall.run(load).await.context("the engine has stalled")?
 }
