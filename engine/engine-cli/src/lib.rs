@@ -51,6 +51,11 @@ pub fn command() -> Command {
     line::command(&subcommands::subcommands())
 }
 
+/// Returns the header `X-Registry-Auth` with the user's login to an image's registry. It is empty without a login.
+pub fn registry_auth(image: &str) -> Result<String, String> {
+    auth::header(image).map_err(|error| error.to_string())
+}
+
 /// Runs the client.
 pub fn run(args: Vec<OsString>) -> ExitCode {
     let subcommands = subcommands::subcommands();

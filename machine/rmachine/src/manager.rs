@@ -152,7 +152,7 @@ impl Manager {
         }
     }
 
-    fn call<T>(
+    pub(crate) fn call<T>(
         &self,
         work: impl AsyncFnOnce(&Client) -> Result<T, engine_client::Error>,
     ) -> Result<T, Failure> {

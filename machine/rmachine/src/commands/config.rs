@@ -58,6 +58,7 @@ fn client_keeps_quotes() -> bool {
 }
 
 /// The URL, keys and address with which a client reaches an engine.
+#[derive(Debug)]
 pub(crate) struct Reach {
     pub(crate) url: String,
     pub(crate) keys: String,

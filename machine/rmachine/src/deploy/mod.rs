@@ -2,3 +2,5 @@
 
 #[expect(dead_code, reason = "the command that calls it follows")]
 mod files;
+#[expect(dead_code, reason = "the command that calls it follows")]
+pub(crate) mod images;

@@ -11,6 +11,8 @@ use std::os::unix::fs::FileExt as _;
 use std::path::{Component, Path, PathBuf};
 
 use serde_json::{Value, json};
+use sha2::{Digest as _, Sha256};
+use swarm_api::images::short_name;
 
 const MANIFEST: &str = "manifest.json";
 const MAX_JSON: u64 = 8 << 20;
@@ -96,6 +98,21 @@ impl Saved {
         (!omitted.is_empty()).then_some(Selection { manifest, members, omitted: omitted.len() })
     }
 
+    /// Returns the id of the archive's image with this name and architecture.
+    pub(super) fn id_of(&self, name: &str, architecture: &str) -> Option<String> {
+        let manifest = self.json(MANIFEST)?;
+        let has_name = |image: &&Value| {
+            let mut tags = image["RepoTags"].as_array().into_iter().flatten().filter_map(Value::as_str);
+            tags.any(|tag| short_name(tag) == short_name(name))
+        };
+        let mut configs = manifest.as_array()?.iter().filter(has_name).filter_map(|it| it["Config"].as_str());
+        let config =
+            configs.find(|config| self.json(config).is_some_and(|it| it["architecture"] == architecture))?;
+        let mut bytes = Vec::new();
+        self.member(config)?.take(MAX_JSON).read_to_end(&mut bytes).ok()?;
+        Some(format!("sha256:{}", hex::encode(Sha256::digest(bytes))))
+    }
+
     fn member(&self, name: &str) -> Option<Extent<'_>> {
         let &(start, size) = self.members.get(&clean(Path::new(name)))?;
         Some(Extent { file: &self.file, start, size })
@@ -166,7 +183,7 @@ mod tests {
         for (name, text) in [
             ("1/layer.tar", "base"),
             ("2/layer.tar", "new"),
-            ("c.json", r#"{"rootfs":{"diff_ids":["sha256:a","sha256:b"]}}"#),
+            ("c.json", r#"{"architecture":"arm64","rootfs":{"diff_ids":["sha256:a","sha256:b"]}}"#),
             (
                 MANIFEST,
                 r#"[{"Config":"c.json","RepoTags":["web:1"],"Layers":["1/layer.tar","3/layer.tar"]}]"#,
@@ -175,6 +192,9 @@ mod tests {
             archive.append_data(&mut header(text.len() as u64), name, text.as_bytes()).unwrap();
         }
         let saved = Saved::index(archive.into_inner().unwrap()).unwrap();
+        let config = io::read_to_string(saved.member("c.json").unwrap()).unwrap();
+        let id = format!("sha256:{}", hex::encode(Sha256::digest(config)));
+        assert_eq!([saved.id_of("library/web:1", "arm64"), saved.id_of("web", "arm64")], [Some(id), None]);
         assert!(saved.select(&["sha256:other".into()].into()).is_none());
 
         let output = tempfile::tempfile().unwrap();

@@ -7,7 +7,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Seek as _};
-use std::process::{Child, ChildStdin, Command, ExitStatus, Stdio};
+use std::process::{Child, ChildStdin, Command, ExitCode, ExitStatus, Stdio};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
@@ -24,6 +24,7 @@ use machine_types::MachineName;
 use super::layers::Saved;
 use crate::commands::config::{Reach, reach};
 
+const TRANSFER_SECONDS: u64 = 1800;
 const INSPECT_TIMEOUT: Duration = Duration::from_secs(60);
 /// The number of a machine's newest images that are searched for existing layers.
 const MAX_INSPECTED: usize = 200;
@@ -45,11 +46,52 @@ pub(crate) struct Push {
     #[arg(long = "machine", value_name = "NAME")]
     machines: Vec<String>,
     /// Seconds to wait for the transfer to each machine
-    #[arg(long, default_value_t = 1800, value_name = "SECONDS")]
+    #[arg(long, default_value_t = TRANSFER_SECONDS, value_name = "SECONDS")]
     timeout: u64,
+    /// The engine that has the images, if it is not the one that `docker` talks to.
+    #[arg(skip)]
+    source: Option<Reach>,
 }
 
-pub(super) fn run(context: &Context, args: &Push) -> Result<std::process::ExitCode, Failure> {
+impl Push {
+    fn source(&self) -> Command {
+        self.source.as_ref().map_or_else(|| Command::new("docker"), client)
+    }
+}
+
+/// The architecture and the id of an image.
+type Build = (String, String);
+
+pub(super) fn run(context: &Context, args: &Push) -> Result<ExitCode, Failure> {
+    let builds = send_to_all(context, args)?;
+    if let Some(cluster) = &args.cluster
+        && let Err(failure) = record(context, cluster, &args.images, &builds)
+    {
+        eprintln!("warning: services keep the old build; push the images again: {}", failure.message);
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+/// Pushes images to a cluster, from `source` or from the engine that `docker` talks to. Returns each image's build.
+pub(crate) fn to_cluster(
+    context: &Context,
+    cluster: &MachineName,
+    images: &[String],
+    source: Option<Reach>,
+) -> Result<Vec<Build>, Failure> {
+    let cluster = cluster.as_str();
+    let args = Push {
+        images: images.to_vec(),
+        cluster: Some(cluster.to_owned()),
+        machines: Vec::new(),
+        timeout: TRANSFER_SECONDS,
+        source,
+    };
+    let builds = send_to_all(context, &args)?;
+    record(context, cluster, images, &builds).map(|()| builds)
+}
+
+fn send_to_all(context: &Context, args: &Push) -> Result<Vec<Build>, Failure> {
     let mut names = if args.machines.is_empty() { Vec::new() } else { all_known(context, &args.machines)? };
     if let Some(cluster) = &args.cluster {
         let of_cluster = cluster::load(context, &known(cluster)?)?;
@@ -65,25 +107,23 @@ pub(super) fn run(context: &Context, args: &Push) -> Result<std::process::ExitCo
     names.sort();
     names.dedup();
     // A missing image is reported once, before anything is sent.
-    let ids = ids(&mut Command::new("docker"), &args.images)?;
+    let ids = ids(&mut args.source(), &args.images)?;
     let archives = Archives::default();
-    let code = each(&names, |name| push(context, name, args, &ids, &archives))?;
-    if let Some(cluster) = &args.cluster
-        && let Err(failure) = record(context, cluster, &args.images, &ids)
-    {
-        eprintln!(
-            "warning: services keep the old build until `docker service update --force`: {}",
-            failure.message
-        );
-    }
-    Ok(code)
+    each(&names, |name| push(context, name, args, &ids, &archives))?;
+    let archives = archives.into_inner().expect("no holder of this lock panics");
+    let build = |(image, line): (&String, &str)| {
+        let (id, architecture) = line.split_once(' ').unwrap_or((line, ""));
+        // Docker's containerd store shows the digest of a manifest, which is not the image's id on the machines.
+        let sent = archives.values().find_map(|saved| saved.id_of(image, architecture));
+        (architecture.to_owned(), sent.unwrap_or_else(|| id.to_owned()))
+    };
+    Ok(args.images.iter().zip(ids.lines()).map(build).collect())
 }
 
-fn record(context: &Context, cluster: &str, images: &[String], ids: &str) -> Result<(), Failure> {
+fn record(context: &Context, cluster: &str, images: &[String], builds: &[Build]) -> Result<(), Failure> {
     let kv = Kv::of(context, &known(cluster)?)?;
     let mut outcome = Ok(());
-    for (image, line) in images.iter().zip(ids.lines()) {
-        let (id, architecture) = line.split_once(' ').unwrap_or((line, ""));
+    for (image, (architecture, id)) in images.iter().zip(builds) {
         outcome = outcome.and(kv.record_build(image, architecture, id));
     }
     outcome
@@ -109,7 +149,7 @@ fn push(
         return Ok(());
     }
     let timeout = Duration::from_secs(args.timeout);
-    save(context, images, archives, timeout)
+    save(context, args.source(), images, archives, timeout)
         .and_then(|saved| send(&reach, &saved, timeout, &printer))
         .map_err(|failure| failure.within(name.as_str()))?;
     printer.step(&format!("has {list}"));
@@ -118,6 +158,7 @@ fn push(
 
 fn save(
     context: &Context,
+    mut docker: Command,
     images: &[String],
     archives: &Archives,
     timeout: Duration,
@@ -132,7 +173,6 @@ fn save(
         Failure::because(format!("could not save the images in {}", directory.display()), &error)
     };
     let file = tempfile::tempfile_in(directory).map_err(failed)?;
-    let mut docker = Command::new("docker");
     docker.arg("save").args(images).stdin(Stdio::null()).stdout(file.try_clone().map_err(failed)?);
     let status =
         docker.spawn().and_then(|mut child| wait(&mut child, timeout)).map_err(|error| no_client(&error))?;
