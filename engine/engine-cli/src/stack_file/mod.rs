@@ -4,6 +4,7 @@
 //! Each file is parsed ([`yaml`]) and converted to the structure that the API uses ([`forms`]). Then the files are
 //! merged, and names are resolved ([`service`]).
 
+pub(crate) mod compose;
 mod forms;
 mod keys;
 mod merge;

@@ -16,7 +16,7 @@ use crate::format::{Row, listing};
 use crate::http::{Body, CliError, Client, escape};
 use crate::lists::filters;
 use crate::spec::at;
-use crate::stack_file::{Host, IMAGE_LABEL, NAMESPACE_LABEL, Object, Stack, is_predefined};
+use crate::stack_file::{Host, IMAGE_LABEL, NAMESPACE_LABEL, Object, Stack, compose, is_predefined};
 
 /// How long `rm --detach=false` waits for tasks to stop.
 const STOP_LIMIT: Duration = Duration::from_secs(3600);
@@ -91,6 +91,9 @@ pub struct CheckedStack {
     pub specs: Vec<(&'static str, Value)>,
     /// A message for each part of the files that a deploy would ignore.
     pub warnings: Vec<String>,
+    /// A message for each part of the files that Docker Compose reads differently, so that the specs are not what the
+    /// author of a Compose file expects.
+    pub needs_compose: Vec<String>,
 }
 
 /// Checks a stack's files without an engine. Unlike in a deploy, it is an error if a variable is not set and has no
@@ -104,7 +107,22 @@ pub fn check_stack(name: &str, paths: &[String]) -> Result<CheckedStack, String>
     if paths.first().is_some_and(|first| Path::new(first).with_file_name(".env").is_file()) {
         warnings.push("Ignoring .env: export the variables that the Compose files use".to_owned());
     }
-    Ok(CheckedStack { specs, warnings })
+    Ok(CheckedStack { specs, warnings, needs_compose: needs_compose(paths)? })
+}
+
+fn needs_compose(paths: &[String]) -> Result<Vec<String>, String> {
+    let first = std::path::absolute(&paths[0]).map_err(|error| format!("{}: {error}", paths[0]))?;
+    let host = ThisHost { is_strict: true };
+    let dot_env = first.with_file_name(".env");
+    let dot_env = if dot_env.is_file() { host.lines(&dot_env)? } else { Vec::new() };
+    let mut reasons = Vec::new();
+    // Standard input has been read already.
+    for path in paths.iter().filter(|path| *path != "-") {
+        let content = text_input::read(path).map_err(|error| format!("{path}: {error}"))?;
+        let directory = first.parent().unwrap_or(&first);
+        reasons.extend(compose::differences(&content, directory, &dot_env, &host)?);
+    }
+    Ok(reasons)
 }
 
 /// Returns the specs of [`check_stack`].
