@@ -16,6 +16,7 @@ const ALLOWED: &[&str] = &[
     "engine/engine-daemon/src/staging.rs",
     "engine/engine-data/src/volumes.rs",
     "engine/engine-data/src/volumes/cluster.rs",
+    "engine/engine-data/src/volumes/seed.rs",
     "engine/engine-image/src/store/",
     "engine/engine-shim/src/log.rs",
     "fleetd/cluster/swarm-node/src/restore/pending.rs",

@@ -2,7 +2,7 @@
 //! once or restart only after a failure, and names behind a proxy.
 
 use serde_json::{Value, json};
-use swarm_tests::{Lab, Node};
+use swarm_tests::{Lab, Node, eventually};
 
 const CREATE: &str = "docker service create -d --no-resolve-image --stop-signal KILL";
 
@@ -118,6 +118,26 @@ fn a_volume_gets_its_first_data_once() {
     node.wait_for_volume("data", |volume| volume["origin"] == "marked");
     node.must("rm -r root/volumes/data; docker service update -d --no-resolve-image --force db");
     node.wait_for(&format!("{errors} | grep -om1 'volume data is missing'"), "volume data is missing");
+}
+
+#[test]
+fn files_and_first_data_outlive_the_machine_that_received_them() {
+    let Some(lab) = Lab::new() else { return };
+    let [manager, lost, last] = lab.swarm();
+    let site = image(&lost, "mkdir content && echo page >content/page");
+    let seed = image(&lost, "mkdir content && echo row >content/table");
+    let settings = settings(&json!({ "Files": { "/site": site }, "Seeds": { "data": seed } }));
+    manager.must(&format!(
+        "{CREATE} --name app --replicas 0 --constraint node.hostname==node3 --mount type=volume,src=data,dst=/data \
+         {settings} busybox sleep 600"
+    ));
+    for id in [&site, &seed] {
+        let has_copy = |node: &Node| node.shell(&format!("docker image inspect {id}")).status.success();
+        eventually("a second machine has the image", || has_copy(&manager) || has_copy(&last));
+    }
+    lost.power_off();
+    manager.must("docker service scale -d app=1");
+    last.wait_for(&exec("app", "cat /site/page /data/table"), "page\nrow");
 }
 
 #[test]
