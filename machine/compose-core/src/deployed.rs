@@ -20,6 +20,7 @@ impl Service {
     /// before anything else changes the spec.
     pub fn keep_deployed(&mut self, deployed: &Value) {
         keep_spelling(&mut self.spec, deployed);
+        self.keep_required_sources(deployed);
         // Its replicas may have data in anonymous volumes, which start-first would leave behind.
         let stops_first = deployed["UpdateConfig"]["Order"] != "start-first";
         if self.defaults.has_order && stops_first && has_replicas(deployed) && has_health_check(deployed) {
@@ -47,15 +48,32 @@ impl Service {
         fields::prune(&mut self.spec);
     }
 
+    /// A bind mount that requires its source keeps doing so. Only some machines may have the directory, and the others
+    /// must not start the service on an empty one.
+    fn keep_required_sources(&mut self, deployed: &Value) {
+        let is_created = |mount: &Value| mount["BindOptions"]["CreateMountpoint"] == true;
+        let mut writes_to_created = false;
+        for mount in
+            at(&mut self.spec, "C.Mounts").as_array_mut().into_iter().flatten().filter(|it| is_created(it))
+        {
+            if items(&container(deployed)["Mounts"])
+                .iter()
+                .any(|old| old["Source"] == mount["Source"] && !is_created(old))
+            {
+                mount["BindOptions"]["CreateMountpoint"].take();
+            } else {
+                writes_to_created |= mount["ReadOnly"] != true;
+            }
+        }
+        if self.defaults.has_volumes_label && !writes_to_created {
+            self.spec["Labels"][VOLUMES_LABEL].take();
+        }
+    }
+
     fn without_defaults(&self) -> Value {
         let mut spec = self.spec.clone();
         at(&mut spec, "C.Labels")[OWN_NAMES_LABEL].take();
-        for mount in at(&mut spec, "C.Mounts").as_array_mut().into_iter().flatten() {
-            mount["BindOptions"]["CreateMountpoint"].take();
-        }
-        if self.defaults.has_volumes_label {
-            spec["Labels"][VOLUMES_LABEL].take();
-        }
+
         if self.defaults.has_restart_policy {
             at(&mut spec, "T.RestartPolicy").take();
         }

@@ -67,7 +67,16 @@ pub fn differences(wanted: &Value, deployed: &Value) -> Vec<Difference> {
         leaves
     });
     let mut found = Vec::new();
+    // The items that one side lacks. Their fields need no lines of their own.
+    let mut whole_items: Vec<String> = Vec::new();
     for path in new.keys().chain(old.keys()).collect::<BTreeSet<_>>() {
+        let is_item = old.get(path).or(new.get(path)).is_some_and(Value::is_null);
+        if !is_item && whole_items.iter().any(|item| path.starts_with(item)) {
+            continue;
+        }
+        if is_item && old.contains_key(path) != new.contains_key(path) {
+            whole_items.push(format!("{path}."));
+        }
         let (field, is_shown) = name(path);
         let change =
             match (old.get(path).map(|old| show(path, old)), new.get(path).map(|new| show(path, new))) {
@@ -86,6 +95,7 @@ pub fn differences(wanted: &Value, deployed: &Value) -> Vec<Difference> {
     found
 }
 
+/// Collects the values of a spec by their dotted paths. A null marks an item of a list, such as a mount.
 fn flatten(value: &Value, path: &str, leaves: &mut BTreeMap<String, Value>) {
     let inner = |key: &str| if path.is_empty() { key.to_owned() } else { format!("{path}.{key}") };
     let field = path.rsplit('.').next().unwrap_or_default();
@@ -116,7 +126,7 @@ fn flatten(value: &Value, path: &str, leaves: &mut BTreeMap<String, Value>) {
         Value::Array(items) if items.iter().any(Value::is_object) => {
             for (index, item) in items.iter().enumerate() {
                 let (identity, rest) = identify(item).unwrap_or_else(|| (index.to_string(), item.clone()));
-                leaves.insert(inner(&identity), "".into());
+                leaves.insert(inner(&identity), Value::Null);
                 flatten(&rest, &inner(&identity), leaves);
             }
         }

@@ -5,7 +5,7 @@
 //! every key of the specification, and a key without a row is refused, so nothing is dropped silently.
 //!
 //! Names and specs equal those of `docker stack deploy` wherever that behaves like Compose, because any difference in
-//! a spec restarts its tasks. `tests/it` compares the two, and the table with Compose's schema.
+//! a spec restarts its tasks. `tests` compares the two, and `keys::tests` the table with Compose's schema.
 
 mod defaults;
 mod deployed;
@@ -24,6 +24,8 @@ mod process;
 mod project;
 mod service;
 mod stack_specs;
+#[cfg(test)]
+mod tests;
 mod workstation;
 
 pub use deployment::{

@@ -12,6 +12,12 @@ use crate::{NAMESPACE_LABEL, Network};
 const HOST_BINDING: &str = "com.docker.network.bridge.host_binding_ipv4";
 
 pub(crate) fn attach(project: &mut Project<'_>, draft: &mut Draft<'_>) {
+    if !draft.model["container_name"].is_null() {
+        project.report.note(
+            &draft.path("container_name"),
+            "is only a name on the network; the cluster names the containers",
+        );
+    }
     let path = draft.path("network_mode");
     match text(&draft.model["network_mode"]).as_str() {
         "" => {}
@@ -124,7 +130,13 @@ fn further_names(project: &Project<'_>, draft: &Draft<'_>) -> Vec<String> {
 /// Adds a network to the deployment, and returns its name.
 fn define(project: &mut Project<'_>, key: &str) -> String {
     let definition = &project.model["networks"][key];
-    let name = project.name_of(key, definition);
+    let mut name = project.name_of(key, definition);
+    if definition["external"] != true && name.contains('.') {
+        name = name.replace('.', "-");
+        project
+            .report
+            .note(&format!("networks.{key}"), format!("is called {name}, since a cluster allows no dots"));
+    }
     if is_predefined(&name) || project.deployment.networks.iter().any(|network| network.name == name) {
         return name;
     }

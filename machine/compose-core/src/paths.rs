@@ -82,6 +82,7 @@ impl Mounts {
                 if model["type"] == "volume" && is_bound && text(device).starts_with(['.', '~']) {
                     let subpath = text(&model["volume"]["subpath"]);
                     model["type"] = "bind".into();
+                    model["bind"] = json!({});
                     model["source"] = format!("{}/{subpath}", text(&options["device"])).into();
                     written = device;
                 }

@@ -86,6 +86,9 @@ fn add(
     if !["tcp", "udp"].contains(&protocol.as_str()) {
         return report.refuse(path, format!("{protocol} cannot be published"), "use `network_mode: host`");
     }
+    if let Some(mode) = entry["mode"].as_str().filter(|mode| !["host", "ingress"].contains(mode)) {
+        return report.refuse(path, format!("{mode} is not a mode"), "use ingress or host");
+    }
     let published = text(&entry["published"]);
     let number = |text: &str| if text.is_empty() { Some(0) } else { text.parse::<u16>().ok() };
     let (first, last) = published.split_once('-').unwrap_or((&published, &published));

@@ -4,6 +4,9 @@ mod table;
 #[cfg(test)]
 mod tests;
 
+use std::collections::BTreeMap;
+use std::sync::LazyLock;
+
 use serde_json::Value;
 
 use self::table::SECTIONS;
@@ -34,9 +37,18 @@ pub(crate) enum Treatment {
 /// Returns each key of the mapping at `pattern`, such as `services.*.deploy`. A `*` stands for a name that the user
 /// chooses, and the items of a list have the pattern of the list.
 pub(crate) fn rows(pattern: &str) -> impl Iterator<Item = (&'static str, Treatment)> {
-    let sections = SECTIONS.iter().filter(move |(patterns, _)| patterns.split(' ').any(|it| it == pattern));
-    let rows = sections.flat_map(|(_, rows)| rows.iter());
-    rows.flat_map(|(keys, treatment)| keys.split_whitespace().map(|key| (key, *treatment)))
+    static BY_PATTERN: LazyLock<BTreeMap<&str, Vec<(&str, Treatment)>>> = LazyLock::new(|| {
+        let mut index = BTreeMap::<_, Vec<_>>::new();
+        for (patterns, rows) in SECTIONS {
+            for pattern in patterns.split(' ') {
+                let keys =
+                    rows.iter().flat_map(|(keys, treatment)| keys.split(' ').map(|key| (key, *treatment)));
+                index.entry(pattern).or_default().extend(keys);
+            }
+        }
+        index
+    });
+    BY_PATTERN.get(pattern).into_iter().flatten().copied()
 }
 
 /// Reports the keys of a model that are unknown, refused or meaningless.
