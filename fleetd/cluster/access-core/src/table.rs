@@ -138,12 +138,12 @@ pub const ROWS: &[Row] = &[
         "GET join/authority
          POST updates/v1/pre-reboot updates/v1/steady-state access/audit join
          PUT updates/rejected/*").and_workers(),
-    no_user(Api::Fleet, "register, renew the certificate and leave as a machine",
+    no_user(Api::Fleet, "register, renew the certificate and leave as a machine; get the images of its own tasks",
         "GET /swarm-node/ready /swarm-node/cluster-images
-         POST join/renew /swarm-node/register /swarm-node/leave").and_workers(),
-    no_user(Api::Fleet, "the secrets and images of another machine's tasks, and the files of its volumes; requests from managers to nodes",
+         POST join/renew /swarm-node/register /swarm-node/images /swarm-node/leave").and_workers(),
+    no_user(Api::Fleet, "the secrets of another machine's tasks, and the files of its volumes; requests from managers to nodes",
         "GET /swarm-node/data/*/* /swarm-node/machine-images /swarm-node/**
-         POST /swarm-node/volumes/*/*/* /swarm-node/volume-backups /swarm-node/images"),
+         POST /swarm-node/volumes/*/*/* /swarm-node/volume-backups"),
     row(Api::Store, Read, "read the keys that no rule closes; leases without closed keys; members, status and metrics",
         "GET /version /health /livez /livez/* /readyz /readyz/* /metrics /debug/vars
              /v2/keys/** /v2/members /v2/members/leader /v2/machines /v2/stats/* /v2/auth/enable /v1/clusters/*

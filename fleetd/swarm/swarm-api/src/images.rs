@@ -16,13 +16,15 @@ pub const PUSHED_PATH: &str = "/swarm/images";
 
 /// The registry in the name of a [`marker`]. No registry can have this name.
 const MARKER_REGISTRY: &str = "cluster.invalid/";
+/// How many ids of a pin are read. Each costs a search on the machines.
+const MOST_ARCHITECTURES: usize = 16;
 /// How many digits of an id `docker images` shows.
 const SHORT_ID: usize = 12;
 
 /// Returns the ids that a container's image is pinned to.
 pub fn pin(container: &ContainerSpec) -> Vec<String> {
     let ids = container.labels.get(PIN_LABEL).into_iter().flat_map(|ids| ids.split(','));
-    ids.filter(|id| is_id(id)).map(str::to_owned).collect()
+    ids.filter(|id| is_id(id)).take(MOST_ARCHITECTURES).map(str::to_owned).collect()
 }
 
 /// Returns whether `text` is an image's full id.

@@ -37,6 +37,8 @@ struct Term {
     /// The demand that the last pass has seen.
     demand: Demand,
     retention: Duration,
+    /// How many copies to each machine have failed.
+    failures: BTreeMap<String, u32>,
 }
 
 impl Node {
@@ -49,6 +51,7 @@ impl Node {
             upkeep: Upkeep::default(),
             demand: Demand::default(),
             retention: DEFAULT_RETENTION,
+            failures: BTreeMap::new(),
         };
         let mut retry = None;
         loop {
@@ -76,6 +79,8 @@ impl Node {
         term.retention = retention(&records);
         let mut seen = Observation::default();
         seen.demand = term.demand.clone();
+        // A machine with a full disk must not be chosen again and again.
+        seen.demand.machines.sort_by_key(|(machine, _)| term.failures.get(machine).copied());
         seen.retention = term.retention;
         seen.now = term.start.elapsed();
         let may_remove = term.upkeep.next_removal(seen.retention).is_some_and(|time| time <= seen.now);
@@ -95,9 +100,13 @@ impl Node {
         for step in quick {
             outcome = outcome.and(self.perform_image_step(step).await);
         }
-        let copies = Vec::from_iter(copies.into_iter().map(|step| self.perform_image_step(step)));
-        let mut copies = stream::iter(copies).buffer_unordered(PARALLEL_COPIES);
-        while let Some(copied) = copies.next().await {
+        let copy = |step: Step| async move { (self.perform_image_step(step.clone()).await, step) };
+        let mut copies =
+            stream::iter(Vec::from_iter(copies.into_iter().map(copy))).buffer_unordered(PARALLEL_COPIES);
+        while let Some((copied, step)) = copies.next().await {
+            if let (Err(_), Step::Copy { to, .. }) = (&copied, step) {
+                *term.failures.entry(to).or_default() += 1;
+            }
             outcome = outcome.and(copied);
         }
         outcome
