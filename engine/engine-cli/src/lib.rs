@@ -44,6 +44,7 @@ use clap::{ArgMatches, Command};
 use flags::Options;
 use http::{CliError, Client};
 use subcommands::Subcommand;
+pub use subcommands::converge::converged_tasks;
 pub use subcommands::stack::{CheckedStack, check_stack, stack_specs};
 
 /// The command line, for help, man pages and completions.

@@ -1,7 +1,7 @@
 //! The table of subcommands. This file defines the subcommands for containers and images, and its submodules define the
 //! rest.
 
-mod converge;
+pub(crate) mod converge;
 mod more;
 mod secret;
 mod service;

@@ -70,8 +70,12 @@ pub(super) fn wait(
     Ok(0)
 }
 
-/// Returns the tasks that must stay up, or `None` if the service has not converged yet. `tasks` are the tasks of the
-/// current spec.
+/// Returns the ids of the tasks that must stay up, or `None` if the service has not converged yet. `service` must have
+/// its `ServiceStatus`, and `tasks` are the tasks of its current spec. Fails if an update was paused or rolled back.
+pub fn converged_tasks(service: &Value, tasks: &[Value]) -> Result<Option<BTreeSet<String>>, String> {
+    converged(service, tasks, Goal::Spec)
+}
+
 fn converged(service: &Value, tasks: &[Value], goal: Goal) -> Result<Option<BTreeSet<String>>, String> {
     let update = &service["UpdateStatus"];
     let mode = &service["Spec"]["Mode"];

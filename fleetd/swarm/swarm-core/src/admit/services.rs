@@ -53,6 +53,15 @@ pub fn update(
     Ok(service)
 }
 
+/// Checks what can be checked of a spec without a swarm, and returns the spec as a client would read it back, except
+/// that networks keep their names.
+pub fn normalised(mut spec: ServiceSpec) -> Result<ServiceSpec> {
+    spec.labels = volumes::user_labels(&spec);
+    spec::normalise(&mut spec)?;
+    check_order(&spec)?;
+    Ok(spec)
+}
+
 fn check_order(spec: &ServiceSpec) -> Result<()> {
     volumes::objection_to_order(spec).map_or(Ok(()), |objection| Err(ApiError::bad_request(objection)))
 }
