@@ -147,6 +147,8 @@ pub enum Kind {
     Stack,
     /// A service that is no longer in its stack's files.
     Service,
+    /// A port or a range of ports that a cloud's firewall opens to every address.
+    Port,
 }
 
 /// A cluster object, such as a stack or a user, that is stored as a whole.

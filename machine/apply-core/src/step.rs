@@ -185,6 +185,7 @@ fn object(kind: Kind, name: &str) -> String {
         Kind::Address => format!("floating address {name}"),
         Kind::Kubernetes => "Kubernetes".to_owned(),
         Kind::Unit => format!("unit {name}"),
+        Kind::Port => format!("public port {name}"),
         Kind::Stack => format!("stack {name}"),
         Kind::Service => format!("service {name}"),
     }

@@ -10,8 +10,8 @@ use scaled_timeout::scaled;
 
 use crate::connection::{self, Connection};
 
-/// The key prefix for the digests of stacks, by stack name. Losing a digest is harmless: the stack is merely deployed
-/// once more.
+/// The key prefix under which releases up to 0.5.0 store the digests of stacks, by stack name. Losing a digest is
+/// harmless: such a release merely deploys the stack once more.
 pub const STACKS: &str = "/_rmachine/apply/stacks/";
 /// The key prefix for each machine's options, by machine id. They are stored in the cluster so that workstations other
 /// than the one that created the machine can read them.

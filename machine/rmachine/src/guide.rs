@@ -45,6 +45,7 @@ pub(crate) const GROUPS: Groups = &[
     (
         "Clusters",
         &[
+            "deploy",
             "apply",
             "cluster",
             "volume",
@@ -69,6 +70,12 @@ pub(crate) const EXAMPLES: &[(&str, &str)] = &[
          rmachine apply --yes --prune cluster.yaml
          rmachine apply --restore --key backup.key cluster.yaml
          rmachine apply --schema > cluster.schema.json",
+    ),
+    (
+        "deploy",
+        "rmachine deploy
+         rmachine deploy --dry-run -f compose.yaml -f compose.prod.yaml
+         rmachine deploy --yes --prune --cluster prod --env-file prod.env",
     ),
     ("console", "rmachine console web"),
     (
@@ -250,7 +257,8 @@ pub(crate) const SYNONYMS: &[(&str, &[&str])] = &[
     ("volume ls", &["volumes"]),
     ("fleetctl list-machines", &["nodes"]),
     ("fleetctl list-units", &["services", "units"]),
-    ("fleetctl start", &["service", "deploy", "apply"]),
+    ("fleetctl start", &["service"]),
+    ("deploy", &["compose", "stack"]),
     ("fleetctl scale", &["scale"]),
     ("fleetctl drain", &["drain", "cordon"]),
     ("kvctl put --secret", &["secret", "secrets"]),

@@ -63,6 +63,14 @@ impl Manager {
         self.call(async |engine| engine.json(&Request::get(path)).await)
     }
 
+    /// Sends a request, and returns the response's body or the client's error, for the caller to examine.
+    pub(crate) fn try_send(
+        &self,
+        request: &Request,
+    ) -> Result<Result<Vec<u8>, engine_client::Error>, Failure> {
+        self.call(async |engine| Ok(engine.call(request).await.map(Vec::from)))
+    }
+
     /// Returns the services, each with its `ServiceStatus`.
     pub(crate) fn services_with_status(&self) -> Result<Vec<Value>, Failure> {
         let mut request = Request::get("/services");
@@ -165,7 +173,7 @@ impl Manager {
         })
     }
 
-    fn failure(&self, error: &dyn std::error::Error) -> Failure {
+    pub(crate) fn failure(&self, error: &dyn std::error::Error) -> Failure {
         Failure::because(format!("the request to `{}` failed", self.machine.record.name), error)
     }
 }

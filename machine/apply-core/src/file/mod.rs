@@ -23,8 +23,18 @@ pub use schema::schema;
 
 use crate::Labels;
 
-const KEYS: &[&str] =
-    &["name", "release", "machines", "kubernetes", "addresses", "stacks", "units", "backups", "users"];
+const KEYS: &[&str] = &[
+    "name",
+    "release",
+    "machines",
+    "kubernetes",
+    "addresses",
+    "ports",
+    "stacks",
+    "units",
+    "backups",
+    "users",
+];
 const GROUP_KEYS: &[&str] = &["names", "driver", "role", "labels", "release"];
 const STACK_KEYS: &[&str] = &["files", "resolve-image", "with-registry-auth"];
 const UNIT_KEYS: &[&str] = &["file", "state"];
@@ -60,6 +70,8 @@ pub struct File {
     pub backups: Option<(Vec<Setting>, Place)>,
     pub users: Option<Vec<User>>,
     pub addresses: Option<Vec<Ipv4Addr>>,
+    /// The ports to open in a cloud's firewall, as they are written.
+    pub ports: Option<Vec<(String, Place)>>,
     pub stacks: Option<Vec<Stack>>,
     pub units: Option<Vec<Unit>>,
 }
@@ -84,7 +96,7 @@ impl Group {
     }
 }
 
-/// An entry of `stacks`, with the flags of `docker stack deploy`.
+/// An entry of `stacks`, with the options that `docker stack deploy` has as flags.
 #[non_exhaustive]
 pub struct Stack {
     pub at: Place,
@@ -128,6 +140,7 @@ pub fn parse(bytes: &[u8], host: &dyn Host) -> Result<File> {
             .map(|node| entries(node)?.map(|(name, it)| user(name, it)).collect())
             .transpose()?,
         addresses: root.get("addresses").map(|node| distinct(node, &mut BTreeSet::new())).transpose()?,
+        ports: root.get("ports").map(ports).transpose()?,
         stacks: root.get("stacks").map(|node| stacks(node, host)).transpose()?,
         units: root.get("units").map(|node| node.items()?.map(|it| unit(it, host)).collect()).transpose()?,
     })
@@ -179,6 +192,10 @@ fn kubernetes(node: &Node, host: &dyn Host) -> Result<(Vec<Setting>, Place)> {
 /// Parses a mapping that has only flags.
 fn section(node: &Node, flags: &[Arg], host: &dyn Host) -> Result<(Vec<Setting>, Place)> {
     Ok((flags::read(node, flags, &[], host)?, node.at.clone()))
+}
+
+fn ports(list: &Node) -> Result<Vec<(String, Place)>> {
+    list.items()?.map(|item| Ok((item.text()?.to_owned(), item.at.clone()))).collect()
 }
 
 fn stacks(node: &Node, host: &dyn Host) -> Result<Vec<Stack>> {

@@ -63,6 +63,11 @@ pub fn schema(host: &dyn Host, drivers: &[&str]) -> Result<Value, String> {
             "type": "array",
             "items": { "type": "string", "format": "ipv4" },
         },
+        "ports": {
+            "description": "Ports that the cloud's firewall opens to every address, as PORT[-PORT][/udp]",
+            "type": "array",
+            "items": { "type": ["string", "integer"] },
+        },
         "stacks": {
             "description": "Compose files, by the name of their stack",
             "type": "object",

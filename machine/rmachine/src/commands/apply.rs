@@ -10,6 +10,7 @@ mod input;
 mod objects;
 mod observe;
 mod options;
+mod ports;
 mod restore;
 mod stacks;
 mod steps;
@@ -22,7 +23,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use apply_core::{Note, Plan, Step};
+use apply_core::{Kind, Note, Plan, Step};
 use clap::Args;
 use input::Input;
 use machine_cluster::users::Role;
@@ -145,13 +146,21 @@ fn converge(run: &Run<'_>) -> Result<ExitCode, Failure> {
                     "warning: no step destroyed or created a volume `{word}`, so its flag had no effect"
                 );
             }
+            if done
+                .iter()
+                .any(|step| matches!(step, Step::Add(Kind::Stack, _) | Step::Update(Kind::Stack, _)))
+            {
+                machine_cluster::ports::warn_of_closed(run.context, cluster);
+            }
             return conclude(run, &plan, !done.is_empty());
         }
         refuse_repetition(&plan, &done)?;
         let volumes = Consequences::of(run, &plan, &observed)?;
         unused_consents.retain(|word| !volumes.concerns(word));
-        print(run, &plan, &volumes, observed.machines.is_empty());
+        let stacks = stacks::Preview::of(run, &plan, observed.serving > 0)?;
+        print(run, &plan, &volumes, &stacks, observed.machines.is_empty());
         volumes.check(run)?;
+        stacks.check()?;
         if args.dry_run {
             return exit_code(run, plan.notes.iter().any(Note::is_problem));
         }
@@ -197,12 +206,12 @@ fn check_access(run: &Run<'_>) -> Result<(), Failure> {
     Ok(())
 }
 
-fn print(run: &Run<'_>, plan: &Plan, volumes: &Consequences, is_new: bool) {
+fn print(run: &Run<'_>, plan: &Plan, volumes: &Consequences, stacks: &stacks::Preview, is_new: bool) {
     let cluster = run.cluster;
     say!("Plan for {}cluster {cluster}:", if is_new { "the new " } else { "" });
     plan.steps.iter().for_each(|step| say!("  {step}"));
     volumes.lines().iter().for_each(|line| say!("{line}"));
-    stacks::warnings(run, plan).iter().for_each(|warning| say!("warning: {warning}"));
+    stacks.lines.iter().for_each(|line| say!("{line}"));
     if plan.is_partial {
         say!("The rest can be planned only after that.");
     }
@@ -221,6 +230,7 @@ fn conclude(run: &Run<'_>, plan: &Plan, has_changed: bool) -> Result<ExitCode, F
     let mut has_problem = plan.notes.iter().any(Note::is_problem);
     if !run.machines_only {
         notes.extend(users::notes(run)?);
+        notes.extend(stacks::unbuilt(run));
         let problems = lasting_problems(run, if has_changed { SETTLE_SECONDS } else { 0 })?;
         has_problem |= !problems.is_empty();
         notes.extend(problems);

@@ -12,6 +12,7 @@ pub(crate) mod config;
 pub(crate) mod console;
 pub(crate) mod create;
 pub(crate) mod dashboard;
+mod deploy;
 pub(crate) mod df;
 pub(crate) mod discovery;
 pub(crate) mod doctor;
@@ -111,6 +112,8 @@ commands! {
     Create(Box<create::Create>) => |context, args| create::run(context, args),
     /// Open a dashboard of machines and clusters in a browser
     Dashboard(dashboard::Dashboard) => dashboard::run,
+    /// Run a Compose project on a cluster
+    Deploy(deploy::Deploy) => deploy::run,
     /// Show disk usage on this workstation
     Df(df::Df) => df::run,
     /// Let machines form a cluster using a token or a file

@@ -22,9 +22,10 @@ use machine_workstation::settings::without_password;
 use serde_json::json;
 
 use super::host::{self, JOINED};
-use super::{observe, options, stacks, steps, units};
+use super::{observe, options, steps, units};
 use crate::commands::create::from_file::gets_our_image_by_default;
 use crate::commands::set::engine;
+use crate::deploy::swarm::stack_of;
 use crate::manager::Manager;
 
 const FILE: &str = "cluster.yaml";
@@ -72,7 +73,7 @@ pub(crate) fn run(context: &Context, Export { name, dir }: &Export) -> Result<Ex
     }
     lines.extend(unit_lines(&kv, &mut files)?);
     let services = Manager::of(context, name, &[])?.list("/services")?;
-    let stacks: BTreeSet<&str> = services.iter().filter_map(stacks::stack_of).collect();
+    let stacks: BTreeSet<&str> = services.iter().filter_map(stack_of).collect();
     if !stacks.is_empty() {
         lines.push("# A swarm does not keep Compose files. Name yours here:\n# stacks:".into());
         lines.extend(stacks.iter().map(|stack| format!("#   {}: compose.yaml", scalar(stack))));

@@ -1,17 +1,18 @@
 //! Loads a cluster file and all the files that it names. They are checked as far as is possible without contacting a
 //! cluster or a provider.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use apply_core::file::{self, File, Group, Place};
 use hostos_config::Diagnostic;
 use machine_control::failure::Failure;
 use machine_control::{drivers, ignition};
+use machine_core::firewall::Ports;
 use machine_types::MachineName;
 
 use super::host::{self, JOINED, Workstation};
-use super::{backups, options, stacks, units};
+use super::{backups, options, ports, stacks, units};
 use crate::commands::create::{self, Create};
 use crate::commands::upgrade::comparison::has_no_image;
 use crate::image;
@@ -23,6 +24,7 @@ pub(super) struct Input {
     /// The options of each entry of `machines`, normalised for comparison.
     pub(super) options: Vec<BTreeMap<String, String>>,
     pub(super) backups: Option<backup_core::Settings>,
+    pub(super) ports: BTreeSet<Ports>,
     pub(super) stacks: Vec<stacks::Stack>,
     /// The file's units, in the order in which they are submitted to the cluster.
     pub(super) units: Vec<units::Unit>,
@@ -40,8 +42,15 @@ impl Input {
         let path = path.display().to_string();
         let file = file::parse(&bytes, &Workstation { directory: directory.clone() })
             .map_err(|error| in_file(&path, error))?;
-        let mut input =
-            Self { path, file, options: Vec::new(), backups: None, stacks: Vec::new(), units: Vec::new() };
+        let mut input = Self {
+            path,
+            file,
+            options: Vec::new(),
+            backups: None,
+            ports: BTreeSet::new(),
+            stacks: Vec::new(),
+            units: Vec::new(),
+        };
         input.options = input
             .file
             .groups
@@ -49,6 +58,7 @@ impl Input {
             .map(|group| input.check_group(group, &directory))
             .collect::<Result<_, _>>()?;
         input.backups = backups::read(&input)?;
+        input.ports = ports::read(&input)?;
         input.stacks = stacks::read(&input)?;
         input.units = units::read(&input)?;
         Ok(input)

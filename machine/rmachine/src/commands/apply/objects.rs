@@ -8,7 +8,7 @@ use machine_cluster::{addresses, kubernetes};
 use machine_control::failure::Failure;
 use machine_kubernetes::Settings;
 
-use super::{Run, arguments, stacks, units, users};
+use super::{Run, arguments, ports, stacks, units, users};
 use crate::commands::cluster;
 use crate::kubernetes_flags;
 
@@ -30,6 +30,10 @@ pub(super) fn desire(run: &Run<'_>, desired: &mut Desired) -> Result<(), Failure
     if file.units.is_some() {
         desired.listed.insert(Kind::Unit);
         desired.objects.extend(run.input.units.iter().map(units::Unit::object));
+    }
+    if file.ports.is_some() {
+        desired.listed.insert(Kind::Port);
+        desired.objects.extend(ports::desired(run.input));
     }
     if file.stacks.is_some() {
         desired.listed.extend([Kind::Stack, Kind::Service]);
@@ -96,6 +100,7 @@ pub(super) fn store(run: &Run<'_>, kind: Kind, name: &str) -> Result<(), Failure
         }
         Kind::User => users::store(run, name),
         Kind::Unit => units::store(run, name),
+        Kind::Port => ports::open(run, name),
         Kind::Stack => stacks::deploy(run, name),
         _ => Err(Failure::new("this step is not supported")),
     }
@@ -106,6 +111,7 @@ pub(super) fn delete(run: &Run<'_>, kind: Kind, name: &str) -> Result<(), Failur
         Kind::Address => cluster_command(run, ["address", "rm", run.cluster.as_str(), name]),
         Kind::User => users::remove(run, name),
         Kind::Unit => units::fleetctl(run, &["destroy", "--", name]),
+        Kind::Port => ports::close(run, name),
         Kind::Stack => stacks::remove(run, name),
         Kind::Service => stacks::remove_service(run, name),
         _ => Err(Failure::new("this step is not supported")),

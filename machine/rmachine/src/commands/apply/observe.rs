@@ -17,7 +17,7 @@ use machine_core::cluster::Cluster;
 use machine_driver::Scope;
 use machine_types::{MachineName, State as Power};
 
-use super::{Run, digests, objects, options};
+use super::{Run, digests, objects, options, ports};
 use crate::commands::upgrade::comparison::compare;
 use crate::commands::upgrade::status::Updates;
 use crate::commands::{power, reinstall};
@@ -66,6 +66,9 @@ pub(super) fn both_sides(run: &Run<'_>, done: &[Step]) -> Result<(Desired, Obser
     objects::desire(run, &mut desired)?;
     if is_serving(&observed) {
         observed.objects = eventually(run.context, ANSWER_TIMEOUT, || objects::observe(run))?;
+        if run.input.file.ports.is_some() {
+            observed.objects.extend(ports::observe(run)?);
+        }
     }
     Ok((desired, observed))
 }

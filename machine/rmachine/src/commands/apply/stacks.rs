@@ -1,132 +1,238 @@
-//! Deploys the stacks of a cluster's file, using the same code as the machines' `docker stack deploy`.
+//! The stacks of a cluster's file. [`crate::deploy`] compares them with the swarm and deploys them, as it does for
+//! `rmachine deploy`.
 //!
-//! A swarm fills in the specs that it receives and never returns secrets, so its state cannot be compared with the
-//! files. Instead, once a stack runs, `apply` stores a digest that covers the stack's files, its pushed images and its
-//! services. Any change alters the digest, and a failed or interrupted deploy has no digest.
+//! Compose reads a stack's files if it can. Otherwise the reader of `docker stack deploy` does, provided that it
+//! understands everything in the files.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use apply_core::{Kind, Object, Plan, Step, file};
+use compose_core::Deployment;
 use machine_cluster::applied::{Applied, STACKS};
 use machine_cluster::kv::eventually;
-use machine_control::failure::Failure;
-use serde_json::{Value, json};
-use sha2::{Digest as _, Sha256};
+use machine_control::failure::{self, Failure};
+use serde_json::Value;
 
 use super::Run;
 use super::input::Input;
 use super::observe::ANSWER_TIMEOUT;
+use crate::deploy::images::Resolve;
+use crate::deploy::project::{self, INSTALL_HINT, Project, ReadError};
+use crate::deploy::record::{self, Lock, Owner, Record};
+use crate::deploy::swarm::{Swarm, name_of, stack_of};
+use crate::deploy::{self, Settings, addresses};
 use crate::manager::Manager;
 
-pub(super) const NAMESPACE_LABEL: &str = "com.docker.stack.namespace";
-const AUTOSCALE_LABEL: &str = "rmachine.autoscale.max";
-const IMAGE_ID_LABEL: &str = "rmachine.image-id";
 const DEPLOYED: &str = "deployed";
 
 pub(super) struct Stack {
-    name: String,
-    files: Vec<String>,
-    /// The `--resolve-image` and `--with-registry-auth` flags for `stack deploy`.
-    flags: [String; 2],
-    specs: Vec<(&'static str, Value)>,
-    /// A message for each part of the files that a deploy ignores.
-    ignored: Vec<String>,
+    source: deploy::Stack,
+    resolve: Resolve,
+    with_registry_auth: bool,
+    /// Whether this run has found that the services have the images that a build produces.
+    has_its_builds: AtomicBool,
 }
 
 impl Stack {
-    fn read(entry: &file::Stack) -> Result<Self, String> {
-        if let Some(path) = entry.files.iter().find(|path| path.contains(',')) {
-            return Err(format!("`docker stack deploy` cannot read {path}, whose path has a comma"));
+    fn read(entry: &file::Stack) -> Result<Self, Failure> {
+        let project = Project::of_stack(&entry.name, &entry.files);
+        let (mut deployment, mut warnings) = match project.read() {
+            // An empty password is more likely a job's missing secret than an intention.
+            Ok(read) if !read.unset.is_empty() => {
+                let name = &read.unset[0];
+                return Err(Failure::new(format!(
+                    "the variable {name} is not set; export it, add it to .env, or write ${{{name}:-}} if it may be empty"
+                )));
+            }
+            Ok(read) => (read.deployment, read.warnings),
+            Err(error) => read_without_compose(entry, error)?,
+        };
+        for service in &mut deployment.services {
+            let names_image = service.image != format!("{}-{}", entry.name, service.key);
+            if service.build.is_some() && names_image && service.pull_policy != "build" {
+                service.build = None;
+                warnings
+                    .push(format!("{} runs its `image`; `pull_policy: build` would build it", service.key));
+            }
         }
-        let checked = engine_cli::check_stack(&entry.name, &entry.files)?;
-        Ok(Self {
-            name: entry.name.clone(),
-            files: entry.files.clone(),
-            flags: [
-                format!("--resolve-image={}", entry.resolve_image),
-                format!("--with-registry-auth={}", entry.with_registry_auth),
-            ],
-            specs: checked.specs,
-            ignored: checked.warnings,
-        })
+        let resolve = match entry.resolve_image {
+            "always" => Resolve::Always,
+            "never" => Resolve::Never,
+            _ => Resolve::Changed,
+        };
+        let source = deploy::Stack { deployment, arguments: project.arguments(), warnings };
+        let has_its_builds = source.builds().is_empty().into();
+        Ok(Self { source, resolve, with_registry_auth: entry.with_registry_auth, has_its_builds })
+    }
+
+    fn name(&self) -> &str {
+        &self.source.deployment.name
     }
 
     pub(super) fn object(&self) -> Object {
-        Object::new(Kind::Stack, &self.name, DEPLOYED)
+        Object::new(Kind::Stack, self.name(), DEPLOYED)
+    }
+
+    fn specs(&self) -> impl Iterator<Item = &Value> {
+        self.source.deployment.services.iter().map(|service| &service.spec)
     }
 
     fn has(&self, service: &Value) -> bool {
-        self.specs.iter().any(|(kind, spec)| *kind == "service" && spec["Name"] == service["Spec"]["Name"])
+        self.specs().any(|spec| spec["Name"] == service["Spec"]["Name"])
     }
 
-    /// Returns the builds that `image push` has recorded for the stack's images.
-    fn builds(&self, store: &Applied) -> Result<Vec<String>, Failure> {
-        let mut ids = Vec::new();
-        for (_, spec) in &self.specs {
-            if let Some(image) = spec["TaskTemplate"]["ContainerSpec"]["Image"].as_str() {
-                ids.extend(store.builds(image)?.into_values());
-            }
+    fn settings(&self, run: &Run<'_>) -> Settings {
+        let Self { resolve, with_registry_auth, .. } = *self;
+        Settings {
+            owner: Owner::Apply,
+            prune: run.args.prune,
+            timeout: run.timeout,
+            with_registry_auth,
+            resolve,
         }
-        Ok(ids)
     }
 
-    /// Computes the stack's digest. `services` holds all services of the swarm.
-    fn digest(&self, services: &[Value], builds: &[String]) -> String {
-        let mut all = json!({ "files": self.specs, "flags": self.flags, "builds": builds });
-        for service in services.iter().filter(|service| self.has(service)) {
-            let mut spec = service["Spec"].clone();
-            // A forced restart, a pushed image and an autoscaler do not contradict the files.
-            spec["TaskTemplate"]["ContainerSpec"]["Labels"][IMAGE_ID_LABEL].take();
-            spec["TaskTemplate"]["ForceUpdate"].take();
-            if spec["Labels"][AUTOSCALE_LABEL].is_string() {
-                spec["Mode"].take();
-            }
-            all["services"][name_of(service)] = spec;
+    /// Returns whether the swarm runs the stack as its files say.
+    fn is_deployed(&self, run: &Run<'_>, swarm: &Swarm<'_>) -> Result<bool, Failure> {
+        // A registry's newer image alone is no reason to deploy.
+        let resolve = if matches!(self.resolve, Resolve::Never) { Resolve::Never } else { Resolve::Changed };
+        let mut prepared = self.source.prepare(swarm, Settings { resolve, ..self.settings(run) })?;
+        if prepared.has_changes() || prepared.record().owner == Owner::Deploy {
+            return Ok(false);
         }
-        all.sort_all_objects();
-        hex::encode(Sha256::digest(all.to_string()))
+        if !run.args.dry_run && !self.has_its_builds.load(Ordering::Relaxed) {
+            // Only a build tells whether the sources have changed. If it fails, the deployment reports why.
+            let _lock = prepared.lock()?;
+            if prepared.build().is_err() || prepared.has_changes() {
+                return Ok(false);
+            }
+            self.has_its_builds.store(true, Ordering::Relaxed);
+        }
+        Ok(true)
+    }
+}
+
+/// Reads a stack's files as `docker stack deploy` does, after Compose has failed with `error`.
+fn read_without_compose(entry: &file::Stack, error: ReadError) -> Result<(Deployment, Vec<String>), Failure> {
+    let reasons = match engine_cli::check_stack(&entry.name, &entry.files) {
+        Ok(checked) => {
+            let reasons = checked.needs_compose;
+            if reasons.is_empty() {
+                return Ok((compose_core::from_stack_specs(&entry.name, &checked.specs), checked.warnings));
+            }
+            reasons
+        }
+        Err(problem) => vec![problem],
+    };
+    match error {
+        ReadError::Refused(failure) => Err(failure),
+        _ => Err(Failure::new(reasons.join("; "))
+            .hint(format!("Compose reads more than rmachine alone: {INSTALL_HINT}"))),
     }
 }
 
 pub(super) fn read(input: &Input) -> Result<Vec<Stack>, Failure> {
-    let entries = input.file.stacks.iter().flatten();
-    entries
-        .map(|entry| Stack::read(entry).map_err(|problem| input.at(&entry.at, Failure::new(problem))))
+    let read = |entry: &file::Stack| {
+        Stack::read(entry).map_err(|mut failure| {
+            let evidence = std::mem::take(&mut failure.evidence);
+            let mut failure = input.at(&entry.at, failure);
+            failure.evidence = evidence;
+            failure
+        })
+    };
+    input.file.stacks.iter().flatten().map(read).collect()
+}
+
+/// What a plan's deployments change in their stacks.
+#[derive(Default)]
+pub(super) struct Preview {
+    pub(super) lines: Vec<String>,
+    problems: Vec<String>,
+}
+
+impl Preview {
+    /// `has_swarm` is false for a cluster that does not serve yet. A partial plan may lead to any stack's deployment.
+    pub(super) fn of(run: &Run<'_>, plan: &Plan, has_swarm: bool) -> Result<Self, Failure> {
+        let mut preview = Self::default();
+        for stack in &run.input.stacks {
+            let name = stack.name();
+            let steps = [Step::Add(Kind::Stack, name.to_owned()), Step::Update(Kind::Stack, name.to_owned())];
+            let is_planned = steps.iter().any(|step| plan.steps.contains(step));
+            if is_planned && has_swarm && !plan.is_partial {
+                // An earlier step may provide what the stack lacks, such as a network or a port.
+                let is_first = plan.steps.iter().find(|it| !matches!(it, Step::Delete(Kind::Service, _)));
+                preview.compare(run, stack, is_first.is_some_and(|step| steps.contains(step)))?;
+            }
+            if is_planned || (plan.is_partial && !run.machines_only) {
+                let notes =
+                    stack.source.deployment.notes.iter().map(|note| format!("note: stack {name}: {note}"));
+                let warnings =
+                    stack.source.warnings.iter().map(|warning| format!("warning: stack {name}: {warning}"));
+                preview.lines.extend(notes.chain(warnings));
+            }
+        }
+        Ok(preview)
+    }
+
+    fn compare(&mut self, run: &Run<'_>, stack: &Stack, is_first: bool) -> Result<(), Failure> {
+        let name = stack.name();
+        let swarm = swarm(run)?;
+        let prepared = stack.source.prepare(&swarm, stack.settings(run))?;
+        let changes = if prepared.is_new() { Vec::new() } else { prepared.changes() };
+        for (line, differences) in changes {
+            let details =
+                if differences.is_empty() { String::new() } else { format!(" ({})", differences.join("; ")) };
+            self.lines.push(format!("service: {line}{details}"));
+        }
+        self.lines.extend(prepared.notes.iter().map(|note| format!("note: stack {name}: {note}")));
+        let mut warnings = prepared.warnings.clone();
+        if prepared.record().owner == Owner::Deploy {
+            warnings.push("`rmachine deploy` has managed it so far, and this file takes it over".to_owned());
+        }
+        let problems = if is_first { &mut self.problems } else { &mut warnings };
+        problems.extend(prepared.problems.iter().cloned());
+        self.lines.extend(warnings.iter().map(|warning| format!("warning: stack {name}: {warning}")));
+        Ok(())
+    }
+
+    pub(super) fn check(self) -> Result<(), Failure> {
+        if self.problems.is_empty() { Ok(()) } else { Err(project::refusal(self.problems)) }
+    }
+}
+
+/// Returns a note for each stack whose sources a dry run cannot compare.
+pub(super) fn unbuilt(run: &Run<'_>) -> Vec<String> {
+    let unknown = run.input.stacks.iter().filter(|stack| !stack.has_its_builds.load(Ordering::Relaxed));
+    unknown
+        .map(|stack| {
+            format!("a dry run does not build stack {}, whose sources may have changed", stack.name())
+        })
         .collect()
 }
 
-/// Returns a warning for everything that is ignored in the files of the stacks that `plan` deploys. A partial plan may
-/// lead to the deployment of any stack.
-pub(super) fn warnings(run: &Run<'_>, plan: &Plan) -> Vec<String> {
-    let may_deploy_any = plan.is_partial && !run.machines_only;
-    let mut warnings = Vec::new();
-    for Stack { name, ignored, .. } in &run.input.stacks {
-        let steps = [Step::Add(Kind::Stack, name.clone()), Step::Update(Kind::Stack, name.clone())];
-        if may_deploy_any || steps.iter().any(|step| plan.steps.contains(step)) {
-            warnings.extend(ignored.iter().map(|warning| format!("stack {name}: {warning}")));
-        }
-    }
-    warnings
-}
-
-/// Returns all of the cluster's stacks. For each stack in the cluster file, also returns the deployed services that the
-/// stack's files do not define.
+/// Returns the cluster's stacks, except for unlisted ones that `rmachine deploy` manages. For each stack in the cluster
+/// file, also returns the deployed services that the stack's files do not define.
 pub(super) fn observe(run: &Run<'_>) -> Result<Vec<Object>, Failure> {
-    let manager = Manager::of(run.context, run.cluster, &[])?;
-    let services = manager.list("/services")?;
-    let store = Applied::open(run.context, run.cluster)?;
-    let digests = store.list(STACKS)?;
-    let names: BTreeSet<&str> =
-        services.iter().filter_map(stack_of).chain(digests.keys().map(String::as_str)).collect();
+    let swarm = Swarm::connect(run.context, run.cluster)?;
+    let services = swarm.services()?;
+    let records = BTreeMap::from_iter(Record::all(&swarm)?);
+    // Up to 0.5.0, `apply` stored a digest for each stack, which was empty during a deployment.
+    let digests = Applied::open(run.context, run.cluster)?.list(STACKS)?;
+    let owned = records.iter().filter(|(_, record)| record.owner == Owner::Apply).map(|(name, _)| name);
+    let recorded = owned.chain(digests.keys()).map(String::as_str);
+    let names: BTreeSet<&str> = services.iter().filter_map(stack_of).chain(recorded).collect();
     let mut objects = Vec::new();
     for name in names {
-        let stack = find(run, name);
-        let is_deployed = match stack {
-            Some(stack) => digests.get(name) == Some(&stack.digest(&services, &stack.builds(&store)?)),
-            None => false,
+        let Some(stack) = find(run, name) else {
+            if records.get(name).is_none_or(|record| record.owner != Owner::Deploy) {
+                objects.push(Object::new(Kind::Stack, name, ""));
+            }
+            continue;
         };
+        let is_deployed =
+            digests.get(name).is_none_or(|digest| !digest.is_empty()) && stack.is_deployed(run, &swarm)?;
         objects.push(Object::new(Kind::Stack, name, if is_deployed { DEPLOYED } else { "" }));
-        let Some(stack) = stack else { continue };
         let surplus =
             services.iter().filter(|service| stack_of(service) == Some(name) && !stack.has(service));
         objects.extend(surplus.map(|service| Object::new(Kind::Service, name_of(service), "")));
@@ -145,7 +251,7 @@ pub(super) fn stranded(run: &Run<'_>) -> Result<Vec<String>, Failure> {
         };
         restarts && waits
     };
-    if !run.input.stacks.iter().flat_map(|stack| &stack.specs).any(|(_, spec)| is_bound(spec)) {
+    if !run.input.stacks.iter().flat_map(Stack::specs).any(is_bound) {
         return Ok(Vec::new());
     }
     let mut services = manager(run)?.services_with_status()?;
@@ -159,8 +265,13 @@ pub(super) fn stranded(run: &Run<'_>) -> Result<Vec<String>, Failure> {
 
 /// Returns the specs of the services of one of the file's stacks.
 pub(super) fn service_specs<'a>(run: &Run<'a>, name: &str) -> impl Iterator<Item = &'a Value> + use<'a> {
-    let specs = find(run, name).into_iter().flat_map(|stack| &stack.specs);
-    specs.filter(|(kind, _)| *kind == "service").map(|(_, spec)| spec)
+    find(run, name).into_iter().flat_map(Stack::specs)
+}
+
+/// Returns whether a volume is filled from a directory of the workstation when it is created.
+pub(super) fn is_filled(run: &Run<'_>, volume: &str) -> bool {
+    let mut volumes = run.input.stacks.iter().flat_map(|stack| &stack.source.deployment.volumes);
+    volumes.any(|it| it.name == volume && it.origin.as_ref().is_some_and(|origin| origin.exists))
 }
 
 /// Returns the named volumes that a service's spec mounts.
@@ -173,40 +284,35 @@ fn volumes_of(spec: &Value) -> BTreeSet<&str> {
 
 pub(super) fn deploy(run: &Run<'_>, name: &str) -> Result<(), Failure> {
     let stack = find(run, name).expect("only the file's stacks are deployed");
-    let manager = begin(run, name)?;
-    let builds = stack.builds(&Applied::open(run.context, run.cluster)?)?;
-    let mut words = vec!["stack", "deploy", "--detach=false"];
-    words.extend(stack.files.iter().flat_map(|file| ["--compose-file", file]));
-    words.extend(stack.flags.iter().map(String::as_str).chain([name]));
-    manager.docker(run.context, &words, run.timeout)?;
-    let digest = stack.digest(&manager.list("/services")?, &builds);
-    set_digest(run, name, Some(digest))
+    let swarm = swarm(run)?;
+    let lock = Lock::take(&swarm, name, &record::new_salt())?;
+    let mut prepared = stack.source.prepare(&swarm, stack.settings(run))?;
+    if !prepared.problems.is_empty() {
+        return Err(project::refusal(prepared.problems));
+    }
+    prepared.perform(&lock)?;
+    stack.has_its_builds.store(true, Ordering::Relaxed);
+    failure::warn(addresses::report(&swarm, name).map(drop));
+    forget_digest(run, name)
 }
 
 pub(super) fn remove(run: &Run<'_>, name: &str) -> Result<(), Failure> {
-    let manager = begin(run, name)?;
-    manager.docker(run.context, &["stack", "rm", "--detach=false", "--", name], run.timeout)?;
-    set_digest(run, name, None)
+    let swarm = swarm(run)?;
+    let _lock = Lock::take(&swarm, name, &record::new_salt())?;
+    swarm.manager().docker(run.context, &["stack", "rm", "--detach=false", "--", name], run.timeout)?;
+    forget_digest(run, name)
 }
 
 pub(super) fn remove_service(run: &Run<'_>, name: &str) -> Result<(), Failure> {
-    manager(run)?.docker(run.context, &["service", "rm", name], run.timeout)
+    swarm(run)?.remove("service", name, name)
 }
 
-pub(super) fn stack_of(service: &Value) -> Option<&str> {
-    service["Spec"]["Labels"][NAMESPACE_LABEL].as_str()
+fn forget_digest(run: &Run<'_>, name: &str) -> Result<(), Failure> {
+    Applied::open(run.context, run.cluster)?.set(STACKS, name, None)
 }
 
-/// Prepares a deploy by storing an empty digest for the stack, and returns a swarm manager. The empty digest lets the
-/// next run find the stack even if the deploy stops after creating only networks or secrets.
-fn begin(run: &Run<'_>, name: &str) -> Result<Manager, Failure> {
-    let manager = manager(run)?;
-    set_digest(run, name, Some(String::new()))?;
-    Ok(manager)
-}
-
-fn set_digest(run: &Run<'_>, name: &str, digest: Option<String>) -> Result<(), Failure> {
-    Applied::open(run.context, run.cluster)?.set(STACKS, name, digest)
+fn swarm<'a>(run: &Run<'a>) -> Result<Swarm<'a>, Failure> {
+    Ok(Swarm::new(run.context, run.cluster, manager(run)?))
 }
 
 /// Connects to a swarm manager, and waits for it if necessary, since the swarm's leader may have just restarted.
@@ -218,9 +324,5 @@ pub(super) fn manager(run: &Run<'_>) -> Result<Manager, Failure> {
 }
 
 fn find<'a>(run: &Run<'a>, name: &str) -> Option<&'a Stack> {
-    run.input.stacks.iter().find(|stack| stack.name == name)
-}
-
-fn name_of(service: &Value) -> &str {
-    service["Spec"]["Name"].as_str().unwrap_or_default()
+    run.input.stacks.iter().find(|stack| stack.name() == name)
 }

@@ -1,20 +1,16 @@
 //! Finds out what a plan does to volumes, before the user confirms it.
 
-mod forecast;
-
 use std::collections::BTreeSet;
 use std::slice;
 
 use apply_core::{Kind, Note, Observed, Plan, State, Step};
-use forecast::{Change, Effect};
-use machine_control::failure::{self, Failure};
-use machine_control::machine::Machine;
-use machine_types::MachineName;
+use machine_control::failure::Failure;
 use serde_json::Value;
 
 use super::{Run, stacks};
-use crate::manager::Manager;
-use crate::volumes::Volumes;
+use crate::deploy::forecast::{self, Change, Effect};
+use crate::deploy::swarm::stack_of;
+use crate::deploy::volumes::existing_volumes;
 use crate::volumes::departure::{self, Action, Request};
 
 /// What a plan does to volumes.
@@ -93,20 +89,14 @@ fn effects(run: &Run<'_>, plan: &Plan, observed: &Observed) -> Result<BTreeSet<E
     let change = change(run, plan, &services);
     let mut existing = BTreeSet::new();
     if has_swarm && change.new_uses().next().is_some() {
-        let listing = Volumes::of(run.context, run.cluster)?.list_if_supported()?.unwrap_or_default();
-        existing.extend(listing.volumes.into_iter().map(|status| status.volume.name));
-        for found in observed.machines.iter().filter(|found| found.state == State::Running) {
-            failure::warn(engine_volumes(run, &found.name).map(|names| existing.extend(names)));
-        }
+        let running = observed.machines.iter().filter(|found| found.state == State::Running);
+        let names: Vec<_> = running.map(|found| found.name.clone()).collect();
+        existing = existing_volumes(run.context, run.cluster, &names)?;
     }
-    Ok(change.effects(&existing))
-}
-
-fn engine_volumes(run: &Run<'_>, name: &MachineName) -> Result<Vec<String>, Failure> {
-    Machine::load(run.context, name)
-        .and_then(Manager::at)
-        .and_then(|engine| engine.volume_names())
-        .map_err(|failure| failure.within(&format!("the volumes of `{name}` are unknown")))
+    let mut effects = change.effects(&existing);
+    effects
+        .retain(|effect| !matches!(effect, Effect::StartsEmpty { volume } if stacks::is_filled(run, volume)));
+    Ok(effects)
 }
 
 fn change(run: &Run<'_>, plan: &Plan, services: &[Value]) -> Change {
@@ -121,7 +111,7 @@ fn change(run: &Run<'_>, plan: &Plan, services: &[Value]) -> Change {
     }
     for service in services {
         let name = service["Spec"]["Name"].as_str().unwrap_or_default().to_owned();
-        let stack = stacks::stack_of(service).unwrap_or_default().to_owned();
+        let stack = stack_of(service).unwrap_or_default().to_owned();
         let removals = [Step::Delete(Kind::Service, name.clone()), Step::Delete(Kind::Stack, stack)];
         if removals.iter().any(|step| plan.steps.contains(step)) {
             change.replaced.insert(name.clone());

@@ -1,22 +1,21 @@
-//! Decides what the stack steps of a plan do to volumes: which start empty, which lose their last service, and which
-//! changes look like a mistake. It does no I/O.
+//! Decides what a deployment or the removal of services does to volumes: which start empty, which lose their last
+//! service, and which changes look like a mistake. It does no I/O.
 
 use std::collections::BTreeSet;
 
+use compose_core::NAMESPACE_LABEL;
 use machine_control::failure::Failure;
 use serde_json::Value;
 use swarm_api::volumes::is_local_type;
 
-use crate::commands::apply::stacks::NAMESPACE_LABEL;
-
 /// One service's use of a named volume.
 #[derive(Clone, Debug)]
-pub(super) struct Use {
-    pub(super) service: String,
-    pub(super) stack: String,
+pub(crate) struct Use {
+    pub(crate) service: String,
+    pub(crate) stack: String,
     /// The service's image, without a tag or digest.
     image: String,
-    pub(super) volume: String,
+    pub(crate) volume: String,
     target: String,
     is_writable: bool,
     /// Whether the stack expects the volume to exist.
@@ -29,22 +28,22 @@ pub(super) struct Use {
 
 /// The uses of volumes before and after a plan.
 #[derive(Default)]
-pub(super) struct Change {
+pub(crate) struct Change {
     /// The uses by the services that exist.
-    pub(super) present: Vec<Use>,
+    pub(crate) present: Vec<Use>,
     /// The uses by the services that the plan deploys.
-    pub(super) deployed: Vec<Use>,
+    pub(crate) deployed: Vec<Use>,
     /// The names of all services that exist.
-    pub(super) services: BTreeSet<String>,
+    pub(crate) services: BTreeSet<String>,
     /// The services that the plan removes or deploys again.
-    pub(super) replaced: BTreeSet<String>,
+    pub(crate) replaced: BTreeSet<String>,
     /// The services that the file no longer lists, but that stay without `--prune`.
-    pub(super) surplus: BTreeSet<String>,
+    pub(crate) surplus: BTreeSet<String>,
 }
 
 /// What a [`Change`] does to one volume.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Effect {
+pub(crate) enum Effect {
     StartsEmpty {
         volume: String,
     },
@@ -82,7 +81,7 @@ pub(super) enum Effect {
 }
 
 /// Returns the uses in a service's spec.
-pub(super) fn uses(spec: &Value) -> Vec<Use> {
+pub(crate) fn uses(spec: &Value) -> Vec<Use> {
     let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
     let container = &spec["TaskTemplate"]["ContainerSpec"];
     let mounts =
@@ -123,12 +122,12 @@ fn repository(image: &str) -> &str {
 
 impl Change {
     /// Returns the deployed uses of volumes that no service mounts yet. Only the machines know whether these exist.
-    pub(super) fn new_uses(&self) -> impl Iterator<Item = &Use> {
+    pub(crate) fn new_uses(&self) -> impl Iterator<Item = &Use> {
         self.deployed.iter().filter(|new| self.present.iter().all(|old| old.volume != new.volume))
     }
 
     /// Returns the effects. `existing` has the names of the volumes that the cluster and its machines have.
-    pub(super) fn effects(&self, existing: &BTreeSet<String>) -> BTreeSet<Effect> {
+    pub(crate) fn effects(&self, existing: &BTreeSet<String>) -> BTreeSet<Effect> {
         let mut effects = BTreeSet::new();
         for old in self.present.iter().filter(|old| old.has_local_data && self.is_orphaned(&old.volume)) {
             effects.insert(Effect::LosesUsers { volume: old.volume.clone() });
@@ -225,7 +224,7 @@ fn exists(name: &str, existing: &BTreeSet<String>) -> bool {
 
 impl Effect {
     /// Returns the line of the plan.
-    pub(super) fn describe(&self) -> String {
+    pub(crate) fn describe(&self) -> String {
         match self {
             Self::StartsEmpty { volume } => format!("{volume} starts empty"),
             Self::Replaces { volume, former } => format!("{volume} starts empty, in the place of {former}"),
@@ -248,7 +247,7 @@ impl Effect {
     }
 
     /// Returns why the plan must not be applied. `may_start_empty` has the values of `--start-empty`.
-    pub(super) fn refusal(&self, may_start_empty: &[String]) -> Option<Failure> {
+    pub(crate) fn refusal(&self, may_start_empty: &[String]) -> Option<Failure> {
         match self {
             Self::Replaces { volume, former } if !may_start_empty.contains(volume) => Some(
                 Failure::new(format!("volume {volume} would start empty, while the data stays in {former}")).hint(format!(
