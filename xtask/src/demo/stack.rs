@@ -40,9 +40,19 @@ impl Demo {
             "--cluster",
             CLUSTER,
         ]))?;
-        std::fs::write(self.store.join("stack.yml"), include_str!("stack.yml"))?;
+        std::fs::write(self.store.join("compose.yaml"), include_str!("compose.yaml"))?;
         print!("{}", self.docker("node ls")?);
-        print!("{}", self.docker("stack deploy --detach --resolve-image never -c stack.yml shop")?);
+        if self.docker("compose version").is_ok() {
+            let mut deploy = self.shell("exec \"$@\"")?;
+            deploy.arg(crate::image::rmachine()).arg("-s").arg(&self.store);
+            print!(
+                "{}",
+                cargo::output(deploy.args(["deploy", "--yes", "-p", "shop", "--cluster", CLUSTER]))?
+            );
+        } else {
+            eprintln!("    `rmachine deploy` needs the Compose plugin: using `docker stack deploy`");
+            print!("{}", self.docker("stack deploy --detach --resolve-image never -c compose.yaml shop")?);
+        }
         self.eventually("the stack runs", || self.stack_runs_on(&MACHINES))?;
         print!("{}", self.docker("stack services shop")?);
         Ok(())
