@@ -70,6 +70,9 @@ pub(crate) fn watch(cri: &Arc<Cri>, container: &Arc<Container>, program: Program
         live.started_at = started_at;
     }
     note_images(cri, container);
+    let annotations = cri.sandbox(&container.sandbox_id).map(|sandbox| sandbox.config.annotations.clone());
+    let host_paths = container.config.mounts.iter().map(|mount| mount.host_path.as_str());
+    cri.daemon.note_pod_mounts(&program, host_paths, &annotations.unwrap_or_default());
     let cri = cri.clone();
     let container = container.clone();
     // This task ends when the program exits.

@@ -49,7 +49,7 @@ impl Daemon {
                 return blocking(move || daemon.seed_volume(volume, &image, &path)).await;
             }
             let affected = match change {
-                Change::Claim { .. } => Vec::new(),
+                Change::Claim { .. } | Change::Reclaim { .. } => Vec::new(),
                 _ => daemon.volumes.references(&name),
             };
             let containers = Vec::from_iter(affected.iter().filter_map(|id| daemon.containers.find(id).ok()));

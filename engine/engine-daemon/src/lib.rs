@@ -36,6 +36,7 @@ mod netfiles;
 mod networks;
 mod node;
 mod overlays;
+mod pod_volumes;
 mod pods;
 mod publish;
 mod registry;
@@ -114,6 +115,7 @@ pub struct Daemon {
     health_failures: AtomicU64,
     seccomp: seccomp::Profiles,
     pod_images: pods::PodImages,
+    pod_volumes: pod_volumes::PodVolumes,
     workstation: workstation::Link,
     stopping: AtomicBool,
 }
@@ -174,6 +176,7 @@ impl Daemon {
             health_failures: AtomicU64::new(0),
             seccomp,
             pod_images: pods::PodImages::read(root),
+            pod_volumes: pod_volumes::PodVolumes::default(),
             workstation: workstation::Link::default(),
             stopping: AtomicBool::new(false),
             config,

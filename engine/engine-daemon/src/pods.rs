@@ -1,9 +1,9 @@
 //! The engine services that Kubernetes pods use. engine-cri owns the pods' records and life cycle.
 //!
-//! Pods share the runtime and the image store with Docker's containers, but are managed separately. The engine knows
-//! only three things about pods: their IDs (the files in [`Daemon::pod_records`]), the images that they use, and the
-//! images that were pulled solely for pods. kubelet may garbage-collect only this last group of images. An image can no
-//! longer be collected once it is pulled, loaded or tagged through the Docker API.
+//! Pods share the runtime and the image store with Docker's containers, but are managed separately. Apart from
+//! `pod_volumes`, the engine knows only three things about pods: their IDs (the files in [`Daemon::pod_records`]), the
+//! images that they use, and the images that were pulled solely for pods. kubelet may garbage-collect only this last
+//! group of images. An image can no longer be collected once it is pulled, loaded or tagged through the Docker API.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;

@@ -13,6 +13,8 @@
 //! | `GET /_node/volumes` | | [`volumes::Holdings`] |
 //! | `POST /_node/volumes` | [`volumes::Change`] | performs the change |
 //! | `PUT /_node/staging/{name}` | | the path of a directory that can be installed as a volume |
+//! | `GET /_node/pod-containers` | | a [`volumes::PodContainer`] for each that runs with a local PersistentVolume |
+//! | `POST /_node/pod-containers/{id}/pause`, `…/unpause` | | freezes or thaws one of them |
 //!
 //! The agent sends the keys whenever they change. While any network is encrypted, it also sends the keys after each
 //! change of the networks. The effects of `drain` and `close` last until the next `PUT /_node/networks`.

@@ -37,12 +37,14 @@ pub struct Claim {
     pub users: BTreeSet<String>,
     /// Whether the machine has left its swarm since the claim was made.
     pub has_lapsed: bool,
+    /// A random text with which the machine proves that it has the directory.
+    pub secret: String,
 }
 
 impl Claim {
     /// Creates a claim of the machine's present swarm.
     pub fn new(mark: Mark, users: BTreeSet<String>) -> Self {
-        Self { mark, users, has_lapsed: false }
+        Self { mark, users, has_lapsed: false, secret: String::new() }
     }
 }
 
@@ -74,6 +76,8 @@ pub struct Held {
     /// The options of the local driver.
     pub options: BTreeMap<String, String>,
     pub is_anonymous: bool,
+    /// Whether the directory is out of kubelet's reach, because of [`Change::SetClosed`].
+    pub is_closed: bool,
 }
 
 impl Held {
@@ -100,6 +104,28 @@ pub struct TaskMount {
     pub started: i64,
 }
 
+/// A running container of a pod. It has the field names of Docker's list of containers.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+#[non_exhaustive]
+pub struct PodContainer {
+    pub id: String,
+    /// `running` or `paused`.
+    pub state: String,
+    /// The pod's annotation `rmachine.backup.max-pause`, if it has one.
+    pub labels: BTreeMap<String, String>,
+    pub mounts: Vec<PodMount>,
+}
+
+/// A local PersistentVolume in a [`PodContainer`].
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+#[non_exhaustive]
+pub struct PodMount {
+    /// `pv/NAME`.
+    pub name: String,
+}
+
 /// A change to the engine's volumes. One that a running container prevents fails with the status 409.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -107,6 +133,10 @@ pub struct TaskMount {
 pub enum Change {
     /// Stores the claim of a volume that has no mark, or the same mark.
     Claim { name: String, claim: Claim },
+    /// Replaces the claim of a volume that has the mark `former`.
+    Reclaim { name: String, former: Mark, claim: Claim },
+    /// Keeps new pods from mounting a directory of Kubernetes, or lets them again. An engine has no such volume.
+    SetClosed { name: String, is_closed: bool },
     /// Makes a staging directory the volume, and sets aside whatever has that name.
     Install {
         name: String,
@@ -133,6 +163,8 @@ impl Change {
     pub fn volume(&self) -> Option<&str> {
         match self {
             Self::Claim { name, .. }
+            | Self::Reclaim { name, .. }
+            | Self::SetClosed { name, .. }
             | Self::Install { name, .. }
             | Self::Seed { name, .. }
             | Self::SetAside { name, .. }

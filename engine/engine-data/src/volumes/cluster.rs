@@ -102,7 +102,15 @@ impl Volumes {
         let all = &mut *self.table();
         let mut changed = Changed::default();
         match change {
-            Change::Claim { name, claim } => self.claim(all, name, claim)?,
+            Change::Reclaim { name, former, claim } if all.mark(name) == Some(former) => {
+                self.claim(all, name, claim)?;
+            }
+            Change::Claim { name, claim } | Change::Reclaim { name, claim, .. } => {
+                if all.mark(name).is_some_and(|mark| *mark != claim.mark) {
+                    return Err(Error::bad(format!("volume {name} already has another mark")));
+                }
+                self.claim(all, name, claim)?;
+            }
             Change::Install { name, claim, .. } if all.mark(name) == Some(&claim.mark) => {}
             Change::Install { name, staging, claim, labels, is_anonymous } => {
                 let volume = Volume {
@@ -172,9 +180,6 @@ impl Volumes {
     }
 
     fn claim(&self, all: &mut Table, name: &str, claim: &Claim) -> Result<()> {
-        if all.mark(name).is_some_and(|mark| *mark != claim.mark) {
-            return Err(Error::bad(format!("volume {name} already has another mark")));
-        }
         let entry = all.entries.get_mut(name).ok_or_else(|| VolumeError::Missing(name.to_owned()))?;
         if entry.claim.as_ref() != Some(claim) {
             let path = self.root.join(name).join(CLAIM);

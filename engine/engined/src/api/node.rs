@@ -90,3 +90,17 @@ pub(super) async fn stage_volume(d: &Arc<Daemon>, call: &mut Call<'_>, name: &st
     let path = blocking(move || daemon.stage_volume(&name)).await?;
     call.ok_json(&path).await
 }
+
+pub(super) async fn pod_containers(d: &Arc<Daemon>, call: &mut Call<'_>) -> ApiResult {
+    call.ok_json(&d.pod_containers()).await
+}
+
+pub(super) async fn pause_pod_container(d: &Arc<Daemon>, call: &mut Call<'_>, id: &str) -> ApiResult {
+    d.set_pod_container_paused(id, true).await?;
+    call.empty(StatusCode::NO_CONTENT).await
+}
+
+pub(super) async fn unpause_pod_container(d: &Arc<Daemon>, call: &mut Call<'_>, id: &str) -> ApiResult {
+    d.set_pod_container_paused(id, false).await?;
+    call.empty(StatusCode::NO_CONTENT).await
+}

@@ -93,7 +93,7 @@ pub const ROWS: &[Row] = &[
          GET /containers/**/top /containers/**/changes /containers/**/export /containers/**/archive
              /containers/**/attach/ws /exec/*/json /images/get /images/search /images/**/history /images/**/get
              /swarm /swarm/unlockkey /plugins/** /_node/attachments /_node/ports /_node/workstation/review
-             /_node/volumes /_node/layers
+             /_node/volumes /_node/layers /_node/pod-containers
          POST /containers/create /containers/prune /containers/**/start /containers/**/stop /containers/**/restart
               /containers/**/kill /containers/**/pause /containers/**/unpause /containers/**/rename
               /containers/**/update /containers/**/wait /containers/**/attach /containers/**/resize
@@ -102,6 +102,7 @@ pub const ROWS: &[Row] = &[
               /networks/prune /networks/*/connect /networks/*/disconnect /nodes/*/update /swarm/init /swarm/join
               /swarm/leave /swarm/update /swarm/unlock /_node/drain /_node/close
               /_node/workstation /_node/workstation/answers /_node/volumes
+              /_node/pod-containers/*/pause /_node/pod-containers/*/unpause
          PUT /containers/**/archive /_node/networks /_node/keys /_node/containers/*/files /_node/staging/*
          DELETE /containers/** /images/** /volumes/** /nodes/* /_node/networks"),
     row(Api::Fleet, Read, "machines, units, journals, health and metrics, also in the dashboard",
