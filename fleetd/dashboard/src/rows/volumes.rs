@@ -14,7 +14,8 @@ pub(super) fn rows(observed: &Observed, now: Millis) -> Vec<Row> {
     let now = Timestamp(now.saturating_mul(1_000_000));
     let row = |listed: &VolumeStatus| {
         let volume = &listed.volume;
-        let mut row = Row::new(Kind::Volume, &volume.id, &volume.name, status(listing, listed, cluster, now));
+        let mut row =
+            Row::new(Kind::Volume, &volume.id, volume.title(), status(listing, listed, cluster, now));
         if listed.condition != Condition::MachineRemoved {
             row.on = vec![volume.machine.clone()];
             row.causes = vec![causes::machine(&volume.machine)];

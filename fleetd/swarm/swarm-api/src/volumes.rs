@@ -8,12 +8,22 @@
 //! A [`Volume`] says which machine holds the data. The directory on that machine carries a [`Mark`], and a task starts
 //! only on a directory whose mark matches the record. A move and a restore are both a [`Transfer`]: a machine fills a
 //! new directory, and one write to the record makes that directory the volume.
+//!
+//! The directory of a Kubernetes claim is a volume too. kubed tells the leader about it with a [`KubernetesVolume`].
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
 use crate::{Labels, Timestamp};
+
+/// The beginning of the name of a volume of Kubernetes, which the name of its PersistentVolume follows. No engine has
+/// such a name.
+pub const KUBERNETES_PREFIX: &str = "pv/";
+/// The label of a service or a volume with which several tasks of one service may write to the volume.
+pub const SHARED_LABEL: &str = "rmachine.shared";
+/// The beginning of the error of a task that its machine did not start, in order to protect a database.
+pub const DECLARED_VOLUME: &str = "the image's VOLUME";
 
 /// Returns whether a volume with this value of the driver option `type` keeps its data on its machine's disks.
 pub fn is_local_type(kind: &str) -> bool {
@@ -54,9 +64,38 @@ pub struct Volume {
     pub options: Labels,
     pub transfer: Option<Transfer>,
     pub last_backup: Option<Backup>,
+    /// The Kubernetes claim that is bound to the volume, as `NAMESPACE/NAME`.
+    pub claim: String,
+    /// The SHA-256 of the [secret](Holding::secret) of the present directory. It is empty until that is reported.
+    pub proof: String,
+    /// The names of the services that may run several tasks on the volume, whatever their images declare.
+    pub sharers: BTreeSet<String>,
+    /// The names of the services that already had several replicas when the volume was adopted.
+    pub earlier_sharers: BTreeSet<String>,
+    /// Where each service last ran with the volume, by the service's id.
+    pub mount_points: BTreeMap<String, BTreeSet<String>>,
 }
 
 impl Volume {
+    /// Returns the name of the PersistentVolume, if the volume belongs to Kubernetes.
+    pub fn persistent_volume(&self) -> Option<&str> {
+        self.name.strip_prefix(KUBERNETES_PREFIX)
+    }
+
+    /// Returns the command that gives up a volume of Kubernetes, or `None` for any other volume.
+    pub fn kubectl_delete(&self) -> Option<String> {
+        let name = self.persistent_volume()?;
+        Some(match self.claim.split_once('/') {
+            Some((namespace, claim)) => format!("kubectl delete -n {namespace} pvc/{claim}"),
+            None => format!("kubectl delete pv/{name}"),
+        })
+    }
+
+    /// Returns the name by which users know the volume: that of its claim, or else its own.
+    pub fn title(&self) -> &str {
+        if self.claim.is_empty() { &self.name } else { &self.claim }
+    }
+
     /// Returns the mark of the directory that holds the present data.
     pub fn mark(&self) -> Mark {
         Mark::new(&self.id, self.generation)
@@ -70,7 +109,7 @@ impl Volume {
 pub enum Origin {
     /// The machine may create the volume, or mark an unmarked volume of that name.
     New,
-    /// The machine may mark an unmarked volume of that name, but never creates one.
+    /// The machine may mark a volume of that name that belongs to no other record, but never creates one.
     Adopted,
     /// The machine has reported the mark, or gets it from a transfer. Any other directory is not this volume.
     #[default]
@@ -176,6 +215,49 @@ pub struct Inventory {
     pub volumes: BTreeMap<String, Holding>,
     /// The marks of volumes that a user removed while no service mounted them, as long as they have a record.
     pub removed: Vec<Mark>,
+    /// The answers to the transfers of this machine's volumes, by volume id.
+    pub clearances: BTreeMap<String, Clearance>,
+}
+
+/// Says whether anything other than the cluster's tasks keeps a [`Transfer`] from leaving its present step.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct Clearance {
+    /// The transfer's id and [`step`](Transfer::step).
+    pub transfer: String,
+    pub step: u64,
+    /// Why the transfer must be given up, if it must.
+    pub obstacle: String,
+    /// The UIDs of the pods that have the volume mounted. In [`Phase::Stopping`], no other pod can mount it any more.
+    pub pods: BTreeSet<String>,
+}
+
+impl Clearance {
+    /// Creates an answer to the present step of a transfer that has no obstacle.
+    pub fn new(transfer: &Transfer) -> Self {
+        Self { transfer: transfer.id.clone(), step: transfer.step, ..Self::default() }
+    }
+
+    /// Returns whether this is an answer to the present step of a transfer.
+    pub fn answers(&self, transfer: &Transfer) -> bool {
+        self.transfer == transfer.id && self.step == transfer.step
+    }
+}
+
+/// A PersistentVolume of Kubernetes' storage class `local`. Only managers write this record.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct KubernetesVolume {
+    /// The claim that is bound to it, as `NAMESPACE/NAME`, or nothing.
+    pub claim: String,
+    /// The id of the machine that is its node.
+    pub machine: String,
+    /// Whether its directory has existed, so that no node creates it again.
+    pub has_data: bool,
+    /// Says whether the pods in the holder's clearance can be stopped.
+    pub clearance: Option<Clearance>,
 }
 
 /// One volume of an [`Inventory`].
@@ -184,6 +266,8 @@ pub struct Inventory {
 #[non_exhaustive]
 pub struct Holding {
     pub mark: Option<Mark>,
+    /// A random text that is stored with the mark. Every machine can read a record's id, but only the directory has this.
+    pub secret: String,
     /// The replica whose container mounts this volume, if the volume is anonymous.
     pub replica: Option<Replica>,
     /// The id of the task whose container created the anonymous volume.
@@ -247,6 +331,8 @@ pub struct VolumeStatus {
     pub condition: Condition,
     /// The host names of the other machines that have a volume of this name, unless that is intended.
     pub duplicates: Vec<String>,
+    /// The host names of the workers that claim to have a lost volume's data, but cannot prove it.
+    pub found_on: Vec<String>,
     /// The report about the transfer's present step.
     pub progress: Option<TransferReport>,
     /// Why the latest backup failed.
@@ -287,7 +373,7 @@ pub struct RestoreRequest {
     /// The receiving machine's id or host name. If it is empty, the volume stays on its machine, or a manager chooses
     /// another if that machine was removed.
     pub to: String,
-    /// The name of a new volume to restore into, which leaves the original alone.
+    /// The name of a new volume, or of an existing Kubernetes claim, to restore into. That leaves the original alone.
     pub new_name: String,
     /// The record as the bucket has it. It is used only if the cluster has no record with this id.
     pub saved: Option<Volume>,

@@ -141,6 +141,7 @@ pub(crate) fn absorb_data(entry: &Entry, homes: &mut Homes, catalog: &mut Catalo
     let parts: Vec<_> = entry.key.split('/').collect();
     match parts[..] {
         ["home", slot] => entry.apply_to(homes, slot),
+        ["kubernetes-volume", name] => entry.apply_to(&mut catalog.kubernetes, name),
         ["forgotten", id] => entry.apply_to(&mut catalog.forgotten, id),
         ["mesh", "volume", id] => entry.apply_to(&mut catalog.volumes, id),
         ["machine", ..] if is_oversized(entry) => {}

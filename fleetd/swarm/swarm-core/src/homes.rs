@@ -8,6 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
+use swarm_api::volumes::DECLARED_VOLUME;
 use swarm_api::{Task, TaskSpec, TaskState, Timestamp};
 
 use crate::placement::Constraint;
@@ -117,7 +118,7 @@ fn has_mounts(task: &TaskRecord) -> bool {
     task.spec.container_spec.iter().any(|container| !container.mounts.is_empty())
 }
 
-fn key(task: &TaskRecord) -> String {
+pub(crate) fn key(task: &TaskRecord) -> String {
     format!("{}.{}", task.service_name, task.slot)
 }
 
@@ -334,6 +335,10 @@ pub(crate) fn report_with(state: &State, homes: &Homes, is_bound: IsBound<'_>) -
     for spec in state.services.values().map(|service| &service.spec) {
         report.notes.extend(volumes::advice(spec).map(|advice| (spec.name.clone(), advice)));
     }
+    for (slot, error) in refusals(state) {
+        report.notes.insert(slot.clone(), error.to_owned());
+        report.waiting.insert(slot);
+    }
     for task in state.tasks.values().filter(|task| task.is_live()) {
         if is_waiting(task, is_bound) {
             report.waiting.insert(key(task));
@@ -344,6 +349,17 @@ pub(crate) fn report_with(state: &State, homes: &Homes, is_bound: IsBound<'_>) -
         report.drains.entry(location.machine.clone()).or_default().push(message);
     }
     report
+}
+
+/// Returns the slots whose latest attempt a machine has refused in order to protect a database, with the reasons.
+fn refusals(state: &State) -> impl Iterator<Item = (String, &str)> {
+    let mut attempts: Vec<_> =
+        state.tasks.values().filter(|task| task.desired != TaskState::Remove).collect();
+    attempts.retain(|task| state.status(task).state >= TaskState::Running);
+    attempts.sort_by_key(|task| task.created_at);
+    let latest =
+        BTreeMap::from_iter(attempts.into_iter().map(|task| (key(task), state.status(task).err.as_str())));
+    latest.into_iter().filter(|(_, error)| error.starts_with(DECLARED_VOLUME))
 }
 
 fn is_waiting(task: &TaskRecord, is_bound: IsBound<'_>) -> bool {

@@ -15,6 +15,7 @@
 //! | `state/machine/M/key` | its public key for encrypted networks | M | read and write its own |
 //! | `state/machine/M/containers` | what its plain containers reserve, if anything | M | read and write its own |
 //! | `state/mesh/volume/ID` | `swarm_api::volumes::Volume` | API, leader | read |
+//! | `state/kubernetes-volume/NAME` | `swarm_api::volumes::KubernetesVolume` | a manager's kubed | |
 //! | `state/machine/M/{volumes,transfer/ID,backup/ID}` | `Inventory`, `TransferReport`, `BackupReport` | M | read and write its own |
 //! | `state/mesh/key/M` | a copy of that key, while M is a node | leader | read |
 //!
@@ -38,6 +39,8 @@ pub const VOLUMES: &str = "/_rmachine/swarm/state/mesh/volume/";
 pub const IMAGES: &str = "/_rmachine/images/";
 /// The key with which an administrator sets how long an unused image is kept, such as `48h`.
 pub const IMAGE_RETENTION: &str = "/_rmachine/images/retention";
+/// The prefix of the records of Kubernetes' local volumes, which is followed by the name of a PersistentVolume.
+pub const KUBERNETES_VOLUMES: &str = "/_rmachine/swarm/state/kubernetes-volume/";
 
 /// Returns the key prefix under which the ids of a pushed image are stored, one key for each architecture. The prefix
 /// is outside [`ROOT`]. Returns `None` for a name with a digest.

@@ -68,12 +68,12 @@ impl Listing {
     pub fn reference(&self, volume: &Volume) -> String {
         let others = || {
             let all = self.volumes.iter().map(|status| &status.volume);
-            all.filter(|other| other.name == volume.name && other.id != volume.id)
+            all.filter(|other| other.title() == volume.title() && other.id != volume.id)
         };
         if others().next().is_none() {
-            volume.name.clone()
+            volume.title().to_owned()
         } else if others().all(|other| other.hostname != volume.hostname) {
-            format!("{}@{}", volume.name, volume.hostname)
+            format!("{}@{}", volume.title(), volume.hostname)
         } else {
             volume.id.clone()
         }
@@ -91,8 +91,11 @@ impl Listing {
         let mut add = |kind, reason, remedy| problems.push(Problem { kind, reason, remedy });
         let loss = loss(status);
         if let Some(reason) = loss.clone() {
-            let empty = format!("{} lets its services start empty", command("rm", ""));
-            let remedy = match &volume.last_backup {
+            let empty = match volume.kubectl_delete() {
+                Some(command) => format!("`{command}` gives it up"),
+                None => format!("{} lets its services start empty", command("rm", "")),
+            };
+            let mut remedy = match &volume.last_backup {
                 Some(backup) => format!(
                     "{} restores its backup from {} ago, and {empty}",
                     command("restore", ""),
@@ -100,6 +103,12 @@ impl Listing {
                 ),
                 None => format!("it has no backup; {empty}"),
             };
+            if let Some(machine) = status.found_on.first() {
+                let confirm = command("move", &format!(" {machine}"));
+                remedy = format!(
+                    "{machine} claims to have the data, and {confirm} accepts that; otherwise {remedy}"
+                );
+            }
             add(ProblemKind::Lost, reason, remedy);
         }
         if let Some(other) = status.duplicates.first() {

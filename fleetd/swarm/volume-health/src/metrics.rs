@@ -20,7 +20,7 @@ impl Listing {
     fn gauge(&self, name: &str, value: impl Fn(&VolumeStatus) -> String) -> String {
         let line = |status: &VolumeStatus| {
             let volume = &status.volume;
-            let [id, volume, holder] = [&volume.id, &volume.name, &volume.hostname].map(|text| escape(text));
+            let [id, volume, holder] = [&volume.id, volume.title(), &volume.hostname].map(escape);
             format!(
                 "{name}{{volume=\"{volume}\",volume_id=\"{id}\",holder=\"{holder}\"}} {}\n",
                 value(status)

@@ -160,8 +160,8 @@ impl Step {
     }
 
     pub(super) async fn staging_directory(&self) -> Result<PathBuf, AttemptError> {
-        let name = format!("transfer-{}-{}", self.transfer.id, self.volume.id);
-        Ok(swarm_agent::volumes::staging_directory(&self.node.membership.engine_socket(), &name).await?)
+        let socket = self.node.membership.engine_socket();
+        Ok(swarm_agent::volumes::transfer_directory(&socket, &self.volume, &self.transfer).await?)
     }
 
     async fn report_progress(&self) -> Infallible {

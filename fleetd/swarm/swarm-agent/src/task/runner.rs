@@ -133,6 +133,7 @@ impl Runner {
             data::fetch_files(agent, &settings).await?;
             let networks = network::wait_for(agent, assignment).await?;
             volumes::admit(agent, assignment, Moment::Create).await?;
+            volumes::require_former_data(agent, assignment).await?;
             // The container of a task that was replaced could create a volume that has left this machine.
             if volumes::has_named(assignment) && !self.is_current(assignment).await {
                 return Ok(None);
@@ -171,8 +172,9 @@ impl Runner {
             for file in &assignment.files {
                 files.push(self.fetch(file).await?);
             }
-            volumes::admit(agent, assignment, Moment::Start).await?;
-            let permit = agent.starts.acquire().await;
+            let records = volumes::admit(agent, assignment, Moment::Start).await?;
+            let turn = volumes::require_sole_writer(agent, assignment, &records).await?;
+            let permit = (turn, agent.starts.acquire().await);
             // A machine that was cut off must not start a task that was replaced.
             Ok(self.is_current(assignment).await.then_some((files, permit)))
         };

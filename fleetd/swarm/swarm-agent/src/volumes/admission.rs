@@ -10,7 +10,7 @@ use swarm_api::{Labels, Mount, MountType};
 use super::Errors;
 use super::plan::{View, mark, phase};
 
-const SERVICE_LABEL: &str = "com.docker.swarm.service.name";
+pub(super) const SERVICE_LABEL: &str = "com.docker.swarm.service.name";
 const STACK_LABEL: &str = "com.docker.stack.namespace";
 
 /// What is about to happen to the task's container.

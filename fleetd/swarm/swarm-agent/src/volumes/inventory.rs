@@ -20,6 +20,7 @@ pub(super) fn of(holdings: &Holdings) -> Inventory {
     for (name, held) in &holdings.volumes {
         let mut holding = Holding::default();
         holding.mark = held.mark().map(mark);
+        holding.secret.extend(held.claim.as_ref().map(|claim| claim.secret.as_str()));
         if held.is_anonymous
             && let Some((replica, task)) = replicas.remove(name.as_str())
         {

@@ -2,10 +2,14 @@
 //!
 //! The watch of the records and the engine's events only show that there may be work. Each change rests on records that
 //! were read from a quorum after the engine's volumes were listed, because a watch that lags could take a new directory
-//! for a leftover. `plan` decides the changes, `admission` whether a task may use its volumes, and `inventory` what
-//! the leader learns.
+//! for a leftover. `plan` decides the changes, `admission` and `declared` whether a task may use its volumes, and
+//! `inventory` and `clearance` what the leader learns. `claims` makes Kubernetes' directories look like further volumes
+//! of the engine.
 
 mod admission;
+mod claims;
+mod clearance;
+mod declared;
 mod inventory;
 mod plan;
 #[cfg(test)]
@@ -13,7 +17,8 @@ mod tests;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
 
 use engine_client::{Event, Request};
 use engine_node_api::TASK_LABEL;
@@ -21,7 +26,9 @@ use engine_node_api::volumes::{Change, Holdings};
 use http::{Method, StatusCode};
 use kv_client::Client;
 use swarm_api::agent::Assignment;
-use swarm_api::volumes::{Inventory, Origin, Phase, TransferReport, Volume};
+use swarm_api::volumes::{
+    Clearance, Inventory, KUBERNETES_PREFIX, Origin, Phase, Transfer, TransferReport, Volume,
+};
 use swarm_store::{encode, keys};
 use tokio::sync::{Mutex, Notify, watch};
 use tokio::time::{Instant, sleep};
@@ -30,9 +37,14 @@ use crate::engine::{Engine, EngineError, Result, found, invalid};
 use crate::{Agent, RETRY, retry};
 pub(crate) use admission::Moment;
 use admission::Verdict;
+use claims::Directories;
+pub(crate) use declared::{require_former_data, require_sole_writer};
 
 /// How often a change that failed is tried again.
 const REPAIR_INTERVAL: Duration = Duration::from_secs(2);
+/// How often Kubernetes' directories are looked at while nothing is under way. No event reports their changes.
+const DIRECTORY_INTERVAL: Duration = Duration::from_secs(20);
+const SWEEP_INTERVAL: Duration = Duration::from_hours(1);
 /// How long a task waits for a transfer, or for other containers to release a volume.
 const TASK_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -49,6 +61,12 @@ pub(crate) struct Volumes {
     turn: Mutex<Errors>,
     /// Signals that the engine's volumes may have changed.
     changed: Notify,
+    /// The records as the watch last showed them.
+    records: watch::Sender<Arc<Records>>,
+    /// Held while a task starts that must be its service's only writer of a volume.
+    exclusive_start: Mutex<()>,
+    /// Signals that a staging directory was discarded.
+    discarded: Notify,
     /// Whether the store has had this agent's inventory.
     pub(crate) is_reported: watch::Sender<bool>,
 }
@@ -59,6 +77,7 @@ struct Round {
     /// The engine's volumes, or `None` if the engine is too old to mark them.
     holdings: Option<Holdings>,
     errors: Errors,
+    clearances: BTreeMap<String, Clearance>,
 }
 
 /// Returns the directory that holds a volume's data on this machine.
@@ -85,8 +104,7 @@ pub async fn data_directory(
     }
 }
 
-/// Returns a directory on the filesystem of the engine's volumes, and creates it if necessary. The agent installs or
-/// deletes those that are named `transfer-TRANSFER-VOLUME`, with both ids. The caller cleans up any other.
+/// Returns a directory on the filesystem of the engine's volumes, and creates it if necessary. The caller cleans it up.
 pub async fn staging_directory(
     engine_socket: &Path,
     name: &str,
@@ -95,26 +113,42 @@ pub async fn staging_directory(
     found(Engine::new(engine_socket).client.json(&request).await)?.ok_or_else(engine_is_old)
 }
 
+/// Returns the staging directory that a transfer fills, and creates it if necessary.
+pub async fn transfer_directory(
+    engine_socket: &Path,
+    volume: &Volume,
+    transfer: &Transfer,
+) -> std::result::Result<PathBuf, EngineError> {
+    let name = plan::staging_name(transfer, volume);
+    if volume.persistent_volume().is_some() {
+        return blocking(move || Directories::default().stage(&name)).await;
+    }
+    staging_directory(engine_socket, &name).await
+}
+
 fn engine_is_old() -> EngineError {
     invalid("this machine's engine is too old to manage the cluster's volumes; upgrade the machine")
 }
 
 /// Waits until a task may use its volumes, and fails if it may not. Marks the volumes that its container has created.
-pub(crate) async fn admit(agent: &Agent, assignment: &Assignment, moment: Moment) -> Result<()> {
+/// Returns the records on which the decision rests.
+pub(crate) async fn admit(agent: &Agent, assignment: &Assignment, moment: Moment) -> Result<Records> {
     if !has_named(assignment) {
-        return Ok(());
+        return Ok(Records::new());
     }
     let deadline = Instant::now() + TASK_TIMEOUT;
     loop {
-        let Round { records, holdings, errors } = reconcile(agent).await?;
-        let Some(holdings) = holdings else { return require_existing(agent, assignment, &records).await };
+        let Round { records, holdings, errors, .. } = reconcile(agent).await?;
+        let Some(holdings) = holdings else {
+            return require_existing(agent, assignment, &records).await.map(|()| records);
+        };
         let view = plan::View { machine: &agent.config.machine, records: &records, holdings: &holdings };
         let verdict = match admission::judge(&view, &errors, assignment, moment) {
             Verdict::Admit => set_options(agent, &holdings, assignment, moment).await?,
             other => other,
         };
         match verdict {
-            Verdict::Admit => return Ok(()),
+            Verdict::Admit => return Ok(records),
             Verdict::Wait(_) if Instant::now() < deadline => sleep(2 * RETRY).await,
             Verdict::Wait(reason) | Verdict::Reject(reason) => {
                 // No event reports a directory that was deleted by hand.
@@ -176,7 +210,17 @@ async fn require_existing(agent: &Agent, assignment: &Assignment, records: &Reco
 
 /// Follows the records and the engine's volumes. Never returns.
 pub(crate) async fn run(agent: &Agent, client: &Client) {
-    tokio::join!(follow_engine(agent), follow_records(agent, client));
+    tokio::join!(follow_engine(agent), follow_records(agent, client), sweep(agent));
+}
+
+async fn sweep(agent: &Agent) {
+    loop {
+        if let Err(error) = blocking(|| Directories::default().sweep(SystemTime::now())).await {
+            tracing::warn!(%error, "could not delete old copies of volumes");
+        }
+        // Sweep again after a change, or when the time is up.
+        let _ = tokio::time::timeout(SWEEP_INTERVAL, agent.volumes.discarded.notified()).await;
+    }
 }
 
 async fn follow_engine(agent: &Agent) {
@@ -204,6 +248,10 @@ async fn follow_records(agent: &Agent, client: &Client) {
     replica.next().await;
     loop {
         let Some(table) = replica.current() else { return };
+        let is_own_claim =
+            |it: &Volume| it.machine == agent.config.machine && it.persistent_volume().is_some();
+        let has_claims = table.volumes.values().any(is_own_claim);
+        agent.volumes.records.send_replace(Arc::new(table.volumes.clone()));
         let is_settled = update(agent, client, &table.volumes, &mut written).await.unwrap_or_else(|error| {
             tracing::debug!(%error, "could not update the engine's volumes");
             false
@@ -216,6 +264,7 @@ async fn follow_records(agent: &Agent, client: &Client) {
             // The store may have been restored.
             _ = resumed.changed() => written = Written::default(),
             () = sleep(REPAIR_INTERVAL), if !is_settled => {}
+            () = sleep(DIRECTORY_INTERVAL), if has_claims => {}
         }
     }
 }
@@ -225,16 +274,25 @@ async fn update(agent: &Agent, client: &Client, records: &Records, written: &mut
     let machine = &agent.config.machine;
     let mut holdings = holdings(&agent.engine).await?;
     let has_work = |holdings| !plan::changes(&plan::View { machine, records, holdings }).is_empty();
-    let mut is_settled = true;
-    if holdings.as_ref().is_some_and(has_work) {
+    let own = || records.values().filter(|volume| volume.machine == *machine);
+    // Nothing reports the start of a plain container, the end of a pod, or a new directory of Kubernetes.
+    let is_asked = own().any(|volume| clearance::awaiting(volume).is_some());
+    let is_expected = own().any(|it| it.persistent_volume().is_some() && it.origin != Origin::Marked);
+    let mut is_settled = !is_asked && !is_expected;
+    let mut clearances = BTreeMap::new();
+    if is_asked || holdings.as_ref().is_some_and(has_work) {
         let round = reconcile(agent).await?;
         for (key, report) in failed_installs(machine, &round) {
             written.set(client, key, Some(encode(&report))).await;
         }
-        is_settled = round.errors.is_empty();
+        is_settled &= round.errors.is_empty();
         holdings = round.holdings;
+        clearances = round.clearances;
     }
-    let inventory: Option<Inventory> = holdings.as_ref().map(inventory::of);
+    let mut inventory: Option<Inventory> = holdings.as_ref().map(inventory::of);
+    if let Some(inventory) = &mut inventory {
+        inventory.clearances = clearances;
+    }
     // No event reports a directory that is put back by hand either, so keep looking for a missing one.
     let is_missing = |volume: &Volume| {
         let is_absent = holdings.as_ref().is_some_and(|it| !it.volumes.contains_key(&volume.name));
@@ -269,7 +327,8 @@ async fn reconcile(agent: &Agent) -> Result<Round> {
     let before = holdings(&agent.engine).await?;
     let records = retry(|| agent.store.read_volumes()).await;
     let mut errors = Errors::new();
-    let Some(before) = before else { return Ok(Round { records, holdings: None, errors }) };
+    let mut clearances = BTreeMap::new();
+    let Some(before) = before else { return Ok(Round { records, holdings: None, errors, clearances }) };
     let view = plan::View { machine: &agent.config.machine, records: &records, holdings: &before };
     let changes = plan::changes(&view);
     for change in &changes {
@@ -285,17 +344,50 @@ async fn reconcile(agent: &Agent) -> Result<Round> {
             Err(error) => return Err(error),
         }
     }
+    if changes.iter().any(|change| matches!(change, Change::DeleteStaging { .. })) {
+        agent.volumes.discarded.notify_one();
+    }
     logged.clone_from(&errors);
     let holdings = if changes.is_empty() { Some(before) } else { holdings(&agent.engine).await? };
-    Ok(Round { records, holdings, errors })
+    // The answers are given during this turn, so that no round with older records can open a directory afterwards.
+    if let Some(holdings) = &holdings {
+        let view = plan::View { machine: &agent.config.machine, records: &records, holdings };
+        clearances = clearance::answers(&agent.engine, &view, &errors).await?;
+    }
+    Ok(Round { records, holdings, errors, clearances })
 }
 
 async fn holdings(engine: &Engine) -> Result<Option<Holdings>> {
-    found(engine.client.json(&Request::get("/_node/volumes")).await)
+    let Some(mut holdings) = found(engine.client.json(&Request::get("/_node/volumes")).await)? else {
+        return Ok(None);
+    };
+    blocking(move || Directories::default().add_to(&mut holdings).map(|()| Some(holdings))).await
 }
 
 async fn apply(engine: &Engine, change: &Change) -> Result<()> {
-    engine.send(Request::post("/_node/volumes"), change).await.map(drop)
+    let mut change = change.clone();
+    if let Change::Claim { claim, .. } | Change::Reclaim { claim, .. } | Change::Install { claim, .. } =
+        &mut change
+        && claim.secret.is_empty()
+    {
+        claim.secret = format!("{:032x}", rand::random::<u128>());
+    }
+    let is_for_kubernetes = change.volume().is_some_and(|name| name.starts_with(KUBERNETES_PREFIX));
+    if !is_for_kubernetes {
+        engine.send(Request::post("/_node/volumes"), &change).await?;
+    }
+    if is_for_kubernetes || matches!(change, Change::DeleteStaging { .. }) {
+        blocking(move || Directories::default().change(&change)).await?;
+    }
+    Ok(())
+}
+
+/// Works with the directories of Kubernetes.
+async fn blocking<T: Send + 'static>(
+    work: impl FnOnce() -> std::io::Result<T> + Send + 'static,
+) -> Result<T> {
+    let outcome = tokio::task::spawn_blocking(work).await.map_err(invalid)?;
+    outcome.map_err(|error| invalid(format!("could not use the directory of a Kubernetes volume: {error}")))
 }
 
 /// The values that this machine's keys are known to have, so that only changes are written.

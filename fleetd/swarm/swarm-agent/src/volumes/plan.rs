@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use engine_node_api::volumes::{Change, Claim, Held, Holdings, Mark};
-use swarm_api::volumes::{Origin, Phase, Transfer, Volume};
+use swarm_api::volumes::{KUBERNETES_PREFIX, Origin, Phase, Transfer, Volume};
 
 use super::Records;
 
@@ -38,6 +38,15 @@ pub(super) fn changes(view: &View<'_>) -> Vec<Change> {
     for (name, held) in view.holdings.volumes.iter().filter(|(name, _)| !taken.contains(*name)) {
         changes.extend(held.claim.as_ref().and_then(|claim| follow_record(view, name, claim)));
     }
+    let replaced = |name: &String| {
+        let is_replacement =
+            |change: &&Change| matches!(change, Change::Install { .. } | Change::SetAside { .. });
+        changes.iter().filter(is_replacement).any(|change| change.volume() == Some(name))
+    };
+    let directories = view.holdings.volumes.iter().filter(|(name, _)| name.starts_with(KUBERNETES_PREFIX));
+    let closures =
+        directories.filter(|(name, _)| !replaced(name)).filter_map(|it| open_or_close(view, it.0, it.1));
+    changes.extend(Vec::from_iter(closures));
     for removed in &view.holdings.removed {
         if !view.own().any(|volume| mark(volume) == *removed) {
             changes.push(Change::ForgetRemoval { mark: removed.clone() });
@@ -71,6 +80,10 @@ fn take_over(view: &View<'_>, volume: &Volume) -> Option<Change> {
     }
     match &held?.claim {
         None if matches!(volume.origin, Origin::New | Origin::Adopted) => Some(Change::Claim { name, claim }),
+        // The leader does not take an unknown id from a worker.
+        Some(old) if volume.origin == Origin::Adopted && !view.records.contains_key(&old.mark.id) => {
+            Some(Change::Reclaim { name, former: old.mark.clone(), claim })
+        }
         // A user has made the cluster forget the volume, so that its services start on an empty one. That cannot be
         // concluded from a claim of an earlier membership, which the leader may just not have seen in time.
         Some(old) if volume.origin == Origin::New && !old.has_lapsed => {
@@ -87,7 +100,8 @@ fn follow_record(view: &View<'_>, name: &str, claim: &Claim) -> Option<Change> {
     let mut wanted = claim.clone();
     match view.records.get(&claim.mark.id) {
         Some(volume) if volume.machine == view.machine => {
-            wanted = Claim::new(claim.mark.clone(), volume.users.clone());
+            wanted.users.clone_from(&volume.users);
+            wanted.has_lapsed = false;
         }
         // The old copy stays as it is until the other machine has installed the new one.
         Some(volume) if volume.generation > claim.mark.generation => {
@@ -104,11 +118,21 @@ fn follow_record(view: &View<'_>, name: &str, claim: &Claim) -> Option<Change> {
     (wanted != *claim).then_some(Change::Claim { name, claim: wanted })
 }
 
+/// Keeps pods from mounting a directory of Kubernetes from the phase `Stopping` on. If the volume has left, its
+/// directory stays as it is until it is set aside.
+fn open_or_close(view: &View<'_>, name: &str, held: &Held) -> Option<Change> {
+    let is_closed = match view.records.values().find(|volume| volume.name == name) {
+        Some(volume) if volume.machine != view.machine => return None,
+        volume => matches!(volume.and_then(phase), Some(Phase::Stopping | Phase::Finishing)),
+    };
+    (is_closed != held.is_closed).then(|| Change::SetClosed { name: name.to_owned(), is_closed })
+}
+
 fn needed_staging(view: &View<'_>, volume: &Volume) -> Option<String> {
     let transfer = volume.transfer.as_ref()?;
     (transfer.to == view.machine && transfer.phase != Phase::Failed).then(|| staging_name(transfer, volume))
 }
 
-fn staging_name(transfer: &Transfer, volume: &Volume) -> String {
+pub(super) fn staging_name(transfer: &Transfer, volume: &Volume) -> String {
     format!("{STAGING_PREFIX}{}-{}", transfer.id, volume.id)
 }

@@ -38,6 +38,8 @@ fn planned(records: &Records, holdings: &Holdings) -> String {
         Change::SetAside { mark, .. } => format!("set aside {}", mark.id),
         Change::ForgetRemoval { mark } => format!("forget {}", mark.id),
         Change::DeleteStaging { staging } => format!("delete {staging}"),
+        Change::Reclaim { former, claim, .. } => format!("replace {} by {}", former.id, claim.mark.id),
+        Change::SetClosed { is_closed, .. } => if is_closed { "close" } else { "open" }.to_owned(),
         other => panic!("{other:?}"),
     };
     let changes = plan::changes(&plan::View { machine: "here", records, holdings });
@@ -170,4 +172,59 @@ fn a_full_inventory_keeps_the_marked_volumes() {
     let inventory = inventory::of(&holdings);
     assert!(encode(&inventory).len() <= inventory::SIZE_LIMIT);
     assert!(inventory.volumes.contains_key("db") && inventory.volumes.len() > 1000);
+}
+
+#[test]
+fn an_adopted_directory_loses_a_mark_that_has_no_record() {
+    assert_eq!(planned(&record(json!({ "origin": "adopted" })), &marked("other", 2)), "replace other by v");
+}
+
+#[test]
+fn a_claims_directory_is_closed_from_the_stop_of_its_pods_until_it_is_replaced() {
+    let plan = |fields: Value, is_closed: bool| {
+        let mut records = record(fields);
+        records.values_mut().for_each(|volume| volume.name = "pv/db".into());
+        let mut holdings = marked("v", 2);
+        let mut held = holdings.volumes.remove("db").unwrap();
+        held.is_closed = is_closed;
+        holdings.volumes.insert("pv/db".into(), held);
+        planned(&records, &holdings)
+    };
+    let at = |phase| json!({ "transfer": transfer(phase, "there") });
+    assert_eq!([plan(at("copying"), false), plan(at("stopping"), false)], ["", "close"]);
+    assert_eq!([plan(at("finishing"), true), plan(at("failed"), true)], ["", "open"]);
+    let installing = |to| json!({ "machine": to, "generation": 3, "transfer": transfer("installing", to) });
+    assert_eq!(
+        [plan(installing("there"), true), plan(installing("here"), true)],
+        ["", "install transfer-t-v"]
+    );
+    assert_eq!(plan(json!({ "machine": "there", "generation": 3 }), true), "set aside v");
+}
+
+#[test]
+fn only_a_volume_that_holds_a_declared_path_has_one_writer() {
+    let is_exclusive = |fields, options, path: &str| {
+        let declared = [path.to_owned()].into();
+        declared::exclusive_mounts(&record(fields), "here", &task(options), &declared).count() == 1
+    };
+    for (path, expected) in [("/db", true), ("/db/", true), ("/db/rows", true), ("/dbx", false), ("/", false)]
+    {
+        assert_eq!(is_exclusive(json!({}), Value::Null, path), expected, "{path}");
+    }
+    assert!(!is_exclusive(json!({ "sharers": ["shop"] }), Value::Null, "/db"));
+    assert!(!is_exclusive(json!({}), json!({ "Labels": { "rmachine.shared": "true" } }), "/db"));
+}
+
+#[test]
+fn a_declared_path_does_not_start_empty_where_the_service_had_a_volume() {
+    let is_refused = |former: &str, declared: &str| {
+        let records = record(json!({ "mount_points": { "": [former] } }));
+        declared::objection_to_paths(&records, &task(Value::Null), &[declared.to_owned()].into()).is_some()
+    };
+    // The task mounts the volume at `/db`.
+    assert!(is_refused("/db/data", "/db/data"));
+    assert!(is_refused("/old", "/old/data") && is_refused("/old/data", "/old"));
+    assert!(!is_refused("/db", "/db/data"));
+    assert!(!is_refused("/db/data", "/db"));
+    assert!(!is_refused("/old", "/other"));
 }

@@ -93,18 +93,22 @@ fn required_home<'a>(pass: &Pass<'a>, task: &TaskRecord) -> Option<&'a Location>
     (can_return || homes::policy(state, task).waits()).then_some(location)
 }
 
-/// Stops the tasks whose volume is being moved or restored. Their replacements wait until that is done.
-pub(super) fn stop_for_transfers(pass: &mut Pass<'_>, draft: &mut Draft<'_>) {
+/// Stops the tasks whose volume is being moved or restored, and those that run beside their volume instead of on it.
+/// Their replacements wait until they can have the volume.
+pub(super) fn stop_for_volumes(pass: &mut Pass<'_>, draft: &mut Draft<'_>) {
     let state = pass.state;
-    let Some(is_held) = volumes::is_held_by_transfer(state, &pass.volumes) else { return };
-    let held: BTreeSet<_> =
-        draft.tasks().filter(|task| task.is_live() && is_held(task)).map(|task| task.id.clone()).collect();
-    drop(is_held);
+    let mut held = BTreeSet::from_iter(volumes::strays(state, &pass.volumes).iter().map(|it| it.id.clone()));
+    if let Some(is_held) = volumes::is_held_by_transfer(state, &pass.volumes) {
+        held.extend(draft.tasks().filter(|task| is_held(task)).map(|task| task.id.clone()));
+    }
+    if held.is_empty() {
+        return;
+    }
     for (id, slots) in &mut draft.services {
         let Some(service) = state.services.get(*id) else { continue };
         for tasks in slots.values_mut() {
             for index in 0..tasks.len() {
-                if held.contains(&tasks[index].id) {
+                if tasks[index].is_live() && held.contains(&tasks[index].id) {
                     restart::evict(pass, service, tasks, index);
                 }
             }

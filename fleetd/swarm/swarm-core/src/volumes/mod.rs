@@ -5,6 +5,7 @@
 //! volume gets its record before the first task that mounts it is assigned, so no second machine ever creates it.
 //! [`requests`] checks what operators ask for. The tests are in `tests/it/volumes`.
 
+mod claims;
 mod mounts;
 mod policy;
 mod records;
@@ -13,6 +14,7 @@ mod site;
 mod status;
 mod transfers;
 mod upkeep;
+mod uses;
 
 use std::collections::BTreeMap;
 
@@ -24,9 +26,10 @@ pub(crate) use records::Records;
 use serde::{Deserialize, Serialize};
 pub(crate) use site::{Choice, Locator, Pin, Site, claim};
 pub use status::{Report, report};
-use swarm_api::volumes::{BackupReport, Inventory, TransferReport, Volume};
+use swarm_api::volumes::{BackupReport, Inventory, KubernetesVolume, TransferReport, Volume};
 pub(crate) use transfers::{advance_transfers, is_held_by_transfer};
 pub(crate) use upkeep::{correct_homes, keep_up};
+pub(crate) use uses::strays;
 
 use crate::homes::Home;
 
@@ -44,6 +47,8 @@ pub struct Catalog {
     pub transfers: BTreeMap<(String, String), TransferReport>,
     /// The reports about backups, by machine and volume id.
     pub backups: BTreeMap<(String, String), BackupReport>,
+    /// Kubernetes' local volumes, by the names of their PersistentVolumes.
+    pub kubernetes: BTreeMap<String, KubernetesVolume>,
 }
 
 /// What remains of a record while a machine still has the volume's directory. It keeps the leader from adopting that

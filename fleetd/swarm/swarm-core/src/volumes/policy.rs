@@ -6,7 +6,7 @@
 //! read back the spec that they sent. A new service without a named volume gets only the second label, since its image
 //! may still declare a volume.
 
-use swarm_api::volumes::is_local_type;
+use swarm_api::volumes::{SHARED_LABEL, is_local_type};
 use swarm_api::{Labels, Mount, MountType, PublishMode, ServiceSpec, TaskSpec, UpdateOrder};
 
 use crate::{Mode, ports_of};
@@ -15,8 +15,6 @@ use crate::{Mode, ports_of};
 pub(crate) const LABEL: &str = "rmachine.volumes";
 /// The stored label that marks the value of [`LABEL`] as the default, rather than the user's choice.
 const DEFAULT_LABEL: &str = "rmachine.volumes.is-default";
-/// The volume label that lets an old and a new task write to a volume at the same time.
-const SHARED_LABEL: &str = "rmachine.shared";
 
 /// How closely replicas follow their data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -72,13 +70,13 @@ pub(super) enum Sharing {
     Cluster,
     /// Each task uses the volume of that name on its own machine.
     PerMachine,
-    /// The service's volumes get no record, and have no influence on placement.
+    /// The service's volumes get no record, and have no influence on placement, unless another service keeps data there.
     Cache,
 }
 
 impl Sharing {
     pub(super) fn of(spec: &ServiceSpec) -> Self {
-        if spec.labels.get(LABEL).is_some_and(|value| value == "ignore") {
+        if marks_caches(&spec.labels) {
             Self::Cache
         } else if Policy::of(spec) == Policy::Return || asks_to_be_spread(spec) {
             Self::PerMachine
@@ -86,6 +84,21 @@ impl Sharing {
             Self::Cluster
         }
     }
+}
+
+/// Whether a service's labels say that its volumes are caches.
+pub(super) fn marks_caches(labels: &Labels) -> bool {
+    labels.get(LABEL).is_some_and(|value| value == "ignore")
+}
+
+/// Whether a service's spec lets several of its tasks write to its volumes. A spec with `start-first` is accepted only
+/// if it does, or was accepted by an earlier release.
+pub(super) fn allows_several_writers(spec: &ServiceSpec) -> bool {
+    is_shared(&spec.labels) || has_overlap(spec)
+}
+
+fn is_shared(labels: &Labels) -> bool {
+    labels.get(SHARED_LABEL).is_some_and(|value| value == "true")
 }
 
 /// Whether a service's tasks are meant to run on different machines.
@@ -184,13 +197,10 @@ pub(super) fn holds_data(options: &Labels) -> bool {
 
 /// Returns an error message if an update of this spec would give a volume two writers.
 pub(crate) fn objection_to_order(spec: &ServiceSpec) -> Option<String> {
-    if !has_overlap(spec) || Sharing::of(spec) == Sharing::Cache {
+    if !has_overlap(spec) || Sharing::of(spec) == Sharing::Cache || is_shared(&spec.labels) {
         return None;
     }
-    let is_shared = |mount: &Mount| {
-        let label = mount.volume_options.as_ref().and_then(|options| options.labels.get(SHARED_LABEL));
-        label.is_some_and(|value| value == "true")
-    };
+    let is_shared = |mount: &Mount| mount.volume_options.iter().any(|options| is_shared(&options.labels));
     let mut mounts = spec.task_template.container_spec.iter().flat_map(|container| &container.mounts);
     let mount = mounts.find(|mount| is_local_volume(mount) && !mount.read_only && !is_shared(mount))?;
     Some(format!(

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use swarm_api::NodeRole;
 use swarm_api::volumes::{Condition, Holding, Inventory, Origin, Volume};
 
 use super::{Catalog, DataChange, Forgotten, policy};
@@ -107,6 +108,27 @@ impl<'a> Records<'a> {
         (!is_void && policy::holds_data(&holding.options)).then_some(holding)
     }
 
+    /// Whether a machine is believed when it says that a directory is a certain volume. A worker that could say so would
+    /// get that volume's services and backups.
+    pub(super) fn is_trusted(&self, machine: &str) -> bool {
+        self.state.nodes.get(machine).is_some_and(|node| node.spec.role == NodeRole::Manager)
+    }
+
+    /// The nodes that report the directory of a volume that is not where its record says, or a later generation of it.
+    pub(super) fn findings(&self, volume: &Volume) -> Vec<(&'a String, &'a Holding)> {
+        if !matches!(self.condition(volume), Condition::MachineRemoved | Condition::Missing) {
+            return Vec::new();
+        }
+        let found = self.inventories().filter_map(|(machine, inventory)| {
+            let holding = inventory.volumes.get(&volume.name)?;
+            let mark = holding.mark.as_ref()?;
+            let is_free = self.at(machine, &volume.name).is_none_or(|other| other.id == volume.id);
+            (mark.id == volume.id && mark.generation >= volume.generation && is_free)
+                .then_some((machine, holding))
+        });
+        found.collect()
+    }
+
     pub(super) fn condition(&self, volume: &Volume) -> Condition {
         if !self.state.nodes.contains_key(&volume.machine) {
             Condition::MachineRemoved
@@ -123,6 +145,7 @@ impl<'a> Records<'a> {
         let Some(inventory) = self.inventory(&volume.machine) else { return false };
         match (inventory.volumes.get(&volume.name).map(|holding| &holding.mark), volume.origin) {
             (_, Origin::New) | (Some(None), Origin::Adopted) => false,
+            (Some(Some(mark)), Origin::Adopted) if self.get(&mark.id).is_none() => false,
             (Some(Some(mark)), _) => *mark != volume.mark(),
             _ => true,
         }

@@ -8,8 +8,8 @@ use swarm_api::volumes::{
 use swarm_api::{ApiError, NodeRole, Timestamp};
 
 use super::policy::{Policy, Sharing};
-use super::upkeep::{hostname, is_global, is_id, is_transferring};
-use super::{Catalog, DataChange, Records, mounts};
+use super::upkeep::{accept_directory, hostname, is_global, is_id, is_transferring};
+use super::{Catalog, DataChange, Records, claims, mounts, uses};
 use crate::admit::{Result, find};
 use crate::homes::{self, Homes};
 use crate::placement::{Candidate, Constraint, Request, Reservations, candidates};
@@ -51,7 +51,8 @@ impl<'a> Requests<'a> {
     }
 
     /// Begins to move a volume, together with the volumes that its users also mount. If the volume is on its way to
-    /// that machine already, returns that transfer. If it is there already, returns no volume.
+    /// that machine already, returns that transfer. If it is there already, returns no volume. That includes a lost
+    /// volume that the machine claims to have, which the operator thereby confirms.
     pub fn move_volume(mut self, id: &str, request: &MoveRequest) -> Result<Accepted> {
         let volume = self.find(id)?;
         let to = self.machine(&request.to)?;
@@ -63,6 +64,11 @@ impl<'a> Requests<'a> {
             return Ok(Accepted::default());
         }
         let group = self.companions(&volume);
+        if let Some(to) = &to
+            && self.records.findings(&volume).iter().any(|(machine, _)| *machine == to)
+        {
+            return Ok(self.confirm_findings(group, to));
+        }
         refuse_if(
             group.len() > MAX_TOGETHER,
             format!("{} volumes would have to move together, and the limit is {MAX_TOGETHER}", group.len()),
@@ -80,8 +86,17 @@ impl<'a> Requests<'a> {
         source.backup = request.backup.clone();
         refuse_if(!is_id(&source.backup.snapshot), "the request names no backup")?;
         if !request.new_name.is_empty() {
-            volume = self.copy_of(&volume, &request.new_name)?;
+            let claim = self.records.all().find(|other| other.claim == request.new_name).cloned();
+            volume = claim.map_or_else(|| self.copy_of(&volume, &request.new_name), Ok)?;
         }
+        refuse_if(
+            volume.persistent_volume().is_some() && claims::entry(&self.records, &volume).is_none(),
+            format!(
+                "Kubernetes no longer has {}: create a claim and a pod that uses it, and restore with `--as \
+                 NAMESPACE/CLAIM`",
+                volume.title()
+            ),
+        )?;
         let to = self.machine(&request.to)?;
         if let Some(transfer) = running(&volume) {
             let is_same = transfer.backup.as_ref() == Some(&source) && to.is_none_or(|to| to == transfer.to);
@@ -121,6 +136,9 @@ impl<'a> Requests<'a> {
         if is_transferring(&volume) {
             return Err(busy(&volume));
         }
+        if let Some(command) = claims::entry(&self.records, &volume).and(volume.kubectl_delete()) {
+            return Err(refusal(format!("{} belongs to Kubernetes: run `{command}`", volume.title())));
+        }
         let state = self.state;
         let mut tasks = state.tasks.values().filter(|task| state.occupies_machine(task));
         if let Some(task) = tasks.find(|task| mounts::may_write(state, &self.records, task, &volume)) {
@@ -131,6 +149,17 @@ impl<'a> Requests<'a> {
         }
         self.records.forget(id);
         Ok(self.accept(""))
+    }
+
+    fn confirm_findings(mut self, volumes: Vec<Volume>, machine: &str) -> Accepted {
+        for mut volume in volumes {
+            if let Some((_, holding)) = self.records.findings(&volume).into_iter().find(|it| it.0 == machine)
+            {
+                accept_directory(&mut volume, machine, holding);
+                self.records.put(volume);
+            }
+        }
+        self.accept("")
     }
 
     fn find(&self, id: &str) -> Result<Volume> {
@@ -151,8 +180,8 @@ impl<'a> Requests<'a> {
     }
 
     fn subject_of_restore(&self, id: &str, request: &RestoreRequest) -> Result<Volume> {
-        let saved =
-            request.saved.as_ref().filter(|saved| saved.id == id && is_id(id) && is_name(&saved.name));
+        let has_name = |saved: &Volume| is_name(saved.persistent_volume().unwrap_or(&saved.name));
+        let saved = request.saved.as_ref().filter(|saved| saved.id == id && is_id(id) && has_name(saved));
         let (Some(saved), None) = (saved, self.records.get(id)) else { return self.find(id) };
         let mut volume = saved.clone();
         volume.users.clear();
@@ -183,6 +212,7 @@ impl<'a> Requests<'a> {
 
     /// Returns the record of the volume that a restore under a new name creates. Its generation is 0 until it has data.
     fn copy_of(&mut self, original: &Volume, name: &str) -> Result<Volume> {
+        refuse_if(name.contains('/'), format!("no claim {name} has a volume yet: start a pod that uses it"))?;
         refuse_if(
             !is_name(name),
             format!(
@@ -205,7 +235,8 @@ impl<'a> Requests<'a> {
     }
 
     fn check_movable(&self, volume: &Volume) -> Result<()> {
-        let Volume { name, hostname, .. } = volume;
+        let name = volume.title();
+        let hostname = &volume.hostname;
         if is_transferring(volume) {
             return Err(busy(volume));
         }
@@ -292,14 +323,16 @@ impl<'a> Requests<'a> {
                 stays.iter().map(|it| it.name).chain(anonymous.map(|it| &*it.name)).map(Into::into).collect(),
             );
         }
+        sets.extend(claims::groups(&self.records, machine));
         sets
     }
 
     /// The services that must follow these volumes to another machine.
     fn users<'v>(&'v self, volumes: &'v [Volume]) -> impl Iterator<Item = &'a ServiceRecord> + 'v {
         let services = self.state.services.values().map(Box::as_ref);
-        services.filter(|it| {
-            follows_volumes(it) && volumes.iter().any(|volume| volume.users.contains(&it.spec.name))
+        services.filter(|service| {
+            let mut used = volumes.iter().filter(|volume| volume.users.contains(&service.spec.name));
+            used.any(|volume| follows_volumes(service) || uses::follows(self.state, service, &volume.name))
         })
     }
 
@@ -328,6 +361,8 @@ impl<'a> Requests<'a> {
             (is_from_there && *machine != volume.machine && other.id != volume.id).then(|| machine.clone())
         });
         let to = to.or_else(|| gone_ahead.find(|machine| self.state.nodes.contains_key(machine)));
+        let is_namesake = |it: &&String| hostname(self.state, it) == volume.hostname && volume.per_machine;
+        let to = to.or_else(|| self.state.nodes.keys().find(is_namesake).cloned());
         self.receiver(std::slice::from_ref(volume), to, &volume.machine)
     }
 
@@ -354,7 +389,7 @@ impl<'a> Requests<'a> {
         if objections.is_empty() {
             objections.push("the cluster has no other machine; add one first".to_owned());
         }
-        Err(refusal(format!("{} has nowhere to go: {}", volumes[0].name, objections.join("; "))))
+        Err(refusal(format!("{} has nowhere to go: {}", volumes[0].title(), objections.join("; "))))
     }
 
     /// Returns what rules a machine out for these volumes, as a predicate of the machine.
@@ -463,7 +498,7 @@ fn busy(volume: &Volume) -> ApiError {
     let is_restore = running(volume).is_some_and(|transfer| transfer.backup.is_some());
     refusal(format!(
         "{0} is being {1}: wait for that, or run `rmachine volume move {0} --cancel`",
-        volume.name,
+        volume.title(),
         if is_restore { "restored" } else { "moved" }
     ))
 }
@@ -471,7 +506,8 @@ fn busy(volume: &Volume) -> ApiError {
 fn unreachable(volume: &Volume) -> ApiError {
     refusal(format!(
         "{0} has {1}, and is not in contact: start it, or remove it with `rmachine rm {0}` if it is lost",
-        volume.hostname, volume.name
+        volume.hostname,
+        volume.title()
     ))
 }
 

@@ -11,7 +11,7 @@ use swarm_api::volumes::{Condition, Origin, Volume};
 
 use super::policy::{self, Policy, Sharing};
 use super::upkeep::{Adoption, hostname, is_global, is_transferring};
-use super::{Records, mounts, transfers};
+use super::{Records, mounts, transfers, uses};
 use crate::homes::{self, Homes, Location};
 use crate::placement::Constraint;
 use crate::platforms::{self, Mismatches};
@@ -90,9 +90,8 @@ impl Locator<'_, '_> {
         for volume in anonymous.iter().filter(|volume| waits || is_transferring(volume)) {
             ties.entry(volume.machine.clone()).or_default().insert(volume.name.clone());
         }
-        if Sharing::of(&service.spec) == Sharing::Cluster {
-            for name in named.iter().filter(|name| home.is_none_or(|it| !it.names().any(|own| own == *name)))
-            {
+        for name in named.iter().filter(|name| uses::follows(self.state, service, name)) {
+            if home.is_none_or(|it| !it.names().any(|own| own == name)) {
                 match self.holder(service, task, name, home) {
                     Ok(Some(machine)) => drop(ties.entry(machine).or_default().insert(name.clone())),
                     Ok(None) => {}
@@ -257,7 +256,13 @@ impl Locator<'_, '_> {
         if self.records.named(name).any(|volume| transfers::is_bound_for(volume, machine)) {
             return Some(format!("is receiving {name}"));
         }
-        let volume = self.records.at(machine, name)?;
+        let Some(volume) = self.records.at(machine, name) else {
+            let id = &self.predecessor(machine, name)?.id;
+            return Some(format!(
+                "has replaced a lost machine; run `rmachine volume restore {id}`, or `rmachine volume rm {id}` to \
+                 start empty"
+            ));
+        };
         if let Some(activity) = transfers::activity(volume) {
             return Some(activity.to_owned());
         }
@@ -269,6 +274,16 @@ impl Locator<'_, '_> {
         Some(format!(
             "{loss}; run `rmachine volume restore {name}`, or `rmachine volume rm {name}` to start empty"
         ))
+    }
+
+    /// Returns the backed-up volume that a global service had on an earlier machine with the same host name.
+    fn predecessor(&self, machine: &str, name: &str) -> Option<&Volume> {
+        self.records.named(name).find(|volume| {
+            volume.per_machine
+                && volume.last_backup.is_some()
+                && !self.state.can_start_tasks(&volume.machine)
+                && volume.hostname == hostname(self.state, machine)
+        })
     }
 
     fn hostname(&self, machine: &str, names: &BTreeSet<String>) -> Option<String> {
@@ -300,13 +315,14 @@ pub(crate) fn claim<'a>(
 ) {
     let Some(machine) = &task.machine else { return };
     let Some(service) = state.services.get(&task.service_id) else { return };
-    if Sharing::of(&service.spec) == Sharing::Cache {
-        return;
-    }
+    let is_cache = Sharing::of(&service.spec) == Sharing::Cache;
     let plain: Vec<_> = mounts::sources(&task.spec).collect();
     let has_name_of_machine = plain.iter().any(|source| mounts::depends_on_machine(source));
     let mut adoption = Adoption { state, records, new_id, date };
     for name in mounts::named(state, task) {
+        if is_cache && !uses::follows(state, service, &name) {
+            continue;
+        }
         let holding = adoption.records.inventory(machine).and_then(|it| it.volumes.get(&name));
         let existing = adoption.records.at(machine, &name);
         if existing.is_none() && holding.is_some_and(|holding| !policy::holds_data(&holding.options)) {
@@ -317,6 +333,9 @@ pub(crate) fn claim<'a>(
         let mut volume = adoption.record(machine, &name, Origin::New);
         volume.per_machine = per_machine;
         volume.users.insert(service.spec.name.clone());
+        if uses::may_share(adoption.records, service, &name) {
+            volume.sharers.insert(service.spec.name.clone());
+        }
         adoption.records.put(volume);
     }
 }

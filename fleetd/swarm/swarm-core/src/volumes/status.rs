@@ -39,6 +39,8 @@ fn describe(state: &State, records: &Records<'_>, volume: &Volume) -> VolumeStat
     let mut status = VolumeStatus::default();
     status.volume = volume.clone();
     status.condition = records.condition(volume);
+    let findings = records.findings(volume).into_iter();
+    status.found_on = findings.map(|(machine, _)| hostname(state, machine)).collect();
     status.progress = transfers::progress(records, volume).cloned();
     if let Some(report) = records.catalog.backups.get(&(volume.machine.clone(), volume.id.clone())) {
         status.backup_error.clone_from(&report.error);

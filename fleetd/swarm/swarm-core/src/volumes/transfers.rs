@@ -8,13 +8,16 @@
 //! There is never a second writer, because no task gets the volume from `Stopping` on, and the record changes its
 //! machine only after the last task has reported its end. No clock takes part in that. Until `Installing`, a transfer
 //! can be given up without any effect on the volume.
+//!
+//! The leader knows neither plain containers nor pods. The volume's machine therefore answers the first two phases with
+//! a [`Clearance`], and no user is stopped before the first answer has come.
 
 use std::collections::BTreeMap;
 
-use swarm_api::volumes::{Condition, Origin, Phase, Transfer, TransferReport, Volume};
+use swarm_api::volumes::{Clearance, Condition, Origin, Phase, Transfer, TransferReport, Volume};
 
 use super::upkeep::{hostname, is_transferring};
-use super::{Records, mounts};
+use super::{Records, claims, mounts};
 use crate::{State, TaskRecord};
 
 /// The step after which a setback ends a transfer. Each attempt takes three steps and stops the volume's users once.
@@ -63,6 +66,13 @@ fn decide(state: &State, records: &Records<'_>, transfer: &Transfer, volumes: &[
     if let Some(reason) = volumes.iter().find_map(|volume| impossibility(state, records, transfer, volume)) {
         return Some(Next::Failure(reason));
     }
+    let mut is_cleared = true;
+    for volume in volumes {
+        match is_clear(state, records, transfer, volume) {
+            Ok(is_clear) => is_cleared &= is_clear,
+            Err(obstacle) => return Some(Next::Failure(obstacle)),
+        }
+    }
     let may_be_written = || {
         let is_writer = |task| volumes.iter().any(|volume| mounts::may_write(state, records, task, volume));
         state.tasks.values().any(|task| is_writer(task))
@@ -70,9 +80,11 @@ fn decide(state: &State, records: &Records<'_>, transfer: &Transfer, volumes: &[
     let machines = volumes.iter().map(|volume| &volume.machine).chain([&transfer.to]);
     let absent = machines.filter(|it| state.nodes.contains_key(*it)).find(|it| !state.can_start_tasks(it));
     match (transfer.phase, absent) {
-        (Phase::Copying, _) => (is_copied && absent.is_none()).then_some(Next::Phase(Phase::Stopping)),
+        (Phase::Copying, _) => {
+            (is_copied && is_cleared && absent.is_none()).then_some(Next::Phase(Phase::Stopping))
+        }
         (_, Some(machine)) => Some(Next::Setback(format!("{} lost contact", hostname(state, machine)))),
-        (Phase::Stopping, None) if may_be_written() => None,
+        (Phase::Stopping, None) if !is_cleared || may_be_written() => None,
         (Phase::Stopping, None) if transfer.backup.is_some() => Some(Next::Commit),
         (Phase::Stopping, None) => Some(Next::Phase(Phase::Finishing)),
         // Only a leader of an older release can have started a task meanwhile.
@@ -80,6 +92,30 @@ fn decide(state: &State, records: &Records<'_>, transfer: &Transfer, volumes: &[
         _ if is_copied => Some(Next::Commit),
         _ => failed.map(|report| Next::Setback(report.error.clone())),
     }
+}
+
+/// Returns whether a volume's plain containers and pods allow the next phase, or why they never will.
+fn is_clear(
+    state: &State,
+    records: &Records<'_>,
+    transfer: &Transfer,
+    volume: &Volume,
+) -> Result<bool, String> {
+    if !state.nodes.contains_key(&volume.machine) {
+        return Ok(true);
+    }
+    let is_current = |clearance: &&Clearance| clearance.answers(transfer);
+    let inventory = records.inventory(&volume.machine);
+    let of_machine = inventory.and_then(|it| it.clearances.get(&volume.id)).filter(is_current);
+    let entry = claims::entry(records, volume);
+    let of_kubernetes = entry.and_then(|entry| entry.clearance.as_ref()).filter(is_current);
+    if let Some(refusal) = of_machine.into_iter().chain(of_kubernetes).find(|it| !it.obstacle.is_empty()) {
+        return Err(refusal.obstacle.clone());
+    }
+    Ok(match transfer.phase {
+        Phase::Copying => of_machine.is_some() && (entry.is_none() || of_kubernetes.is_some()),
+        _ => volume.persistent_volume().is_none() || of_machine.is_some_and(|it| it.pods.is_empty()),
+    })
 }
 
 fn finish_installing(
@@ -161,6 +197,7 @@ fn apply(state: &State, next: &Next, volume: &mut Volume) {
 }
 
 fn relocate(state: &State, volume: &mut Volume, machine: &str) {
+    volume.proof.clear();
     if volume.machine != machine {
         volume.moved_from = std::mem::replace(&mut volume.machine, machine.to_owned());
         volume.hostname = hostname(state, machine);

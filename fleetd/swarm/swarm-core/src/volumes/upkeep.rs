@@ -5,11 +5,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use swarm_api::volumes::{Condition, Holding, Origin, Phase, Volume};
+use sha2::{Digest, Sha256};
+use swarm_api::volumes::{Holding, KUBERNETES_PREFIX, Origin, Phase, Volume};
 use swarm_api::{TaskState, Timestamp};
 
 use super::policy::{self, Sharing};
-use super::{Records, mounts};
+use super::uses::{self, Uses};
+use super::{Records, claims, mounts};
 use crate::homes::{self, HomeChanges, Homes, Whereabouts};
 use crate::{Mode, ServiceRecord, Slot, State};
 
@@ -40,9 +42,13 @@ pub(crate) fn keep_up<'a>(
     adoption.of_tasks();
     adoption.of_homes(homes);
     adoption.of_inventories();
+    claims::adopt(&mut adoption);
+    let uses = Uses::of(state, records);
     let usage = Usage::of(state, homes, records);
     for mut volume in Vec::from_iter(records.all().cloned()) {
         usage.describe(state, &mut volume);
+        uses.describe(state, records, &mut volume);
+        claims::describe(records, &mut volume);
         find_directory(records, &mut volume);
         follow_machine(state, records, &mut volume);
         if is_abandoned(state, records, &volume) {
@@ -86,8 +92,10 @@ impl Adoption<'_, '_> {
         volume.hostname = hostname(self.state, machine);
         volume.created_at = self.date;
         let mark = holding.and_then(|holding| holding.mark.as_ref());
-        // A directory keeps its id, and with it its backups, if the store has lost the record.
-        if let Some(mark) = mark.filter(|mark| is_id(&mark.id) && self.records.get(&mark.id).is_none()) {
+        // A manager's directory keeps its id, and with it its backups, if the store has lost the record.
+        if let Some(mark) = mark.filter(|mark| is_id(&mark.id) && self.records.get(&mark.id).is_none())
+            && self.records.is_trusted(machine)
+        {
             volume.id.clone_from(&mark.id);
             volume.generation = mark.generation;
         } else {
@@ -98,7 +106,7 @@ impl Adoption<'_, '_> {
         volume
     }
 
-    fn adopt(&mut self, machine: &str, name: &str, origin: Origin) {
+    pub(super) fn adopt(&mut self, machine: &str, name: &str, origin: Origin) {
         if self.records.at(machine, name).is_none() {
             let volume = self.record(machine, name, origin);
             self.records.put(volume);
@@ -107,7 +115,11 @@ impl Adoption<'_, '_> {
 
     fn of_tasks(&mut self) {
         let state = self.state;
+        let strays = uses::strays(state, self.records);
         for task in state.tasks.values().filter(|task| task.is_live() && state.occupies_machine(task)) {
+            if strays.iter().any(|stray| stray.id == task.id) {
+                continue;
+            }
             let Some(machine) = &task.machine else { continue };
             let Some(service) = state.services.get(&task.service_id) else { continue };
             if mounts::sources(&task.spec).next().is_none() || Sharing::of(&service.spec) == Sharing::Cache {
@@ -121,7 +133,7 @@ impl Adoption<'_, '_> {
                 // A task that started while its volume was being forgotten keeps that volume.
                 let holding = self.records.inventory(machine).and_then(|it| it.volumes.get(&name));
                 if let Some(mark) = holding.and_then(|holding| holding.mark.as_ref()) {
-                    self.records.forgotten.remove(&mark.id);
+                    self.records.forgotten.retain(|id, it| *id != mark.id || it.machine != *machine);
                 }
                 self.adopt(machine, &name, if has_run { Origin::Adopted } else { Origin::New });
             }
@@ -147,7 +159,7 @@ impl Adoption<'_, '_> {
 
     fn of_inventories(&mut self) {
         for (machine, inventory) in self.records.inventories() {
-            for name in inventory.volumes.keys() {
+            for name in inventory.volumes.keys().filter(|name| !name.starts_with(KUBERNETES_PREFIX)) {
                 if self.records.at(machine, name).is_some() {
                     continue;
                 }
@@ -156,7 +168,9 @@ impl Adoption<'_, '_> {
                     let mut volume = self.record(machine, name, Origin::Adopted);
                     volume.replica.clone_from(&holding.replica);
                     self.records.put(volume);
-                } else if holding.mark.as_ref().is_some_and(|mark| is_id(&mark.id)) {
+                } else if self.records.is_trusted(machine)
+                    && holding.mark.as_ref().is_some_and(|mark| is_id(&mark.id))
+                {
                     self.adopt(machine, name, Origin::Adopted);
                 }
             }
@@ -266,25 +280,33 @@ pub(super) fn is_global(service: &ServiceRecord) -> bool {
 }
 
 /// Corrects a record whose directory is not where it says, if a node has that directory or a later generation of it.
-/// A removed server may have joined again, or the store may have been recovered from before a transfer.
+/// A removed server may have joined again, or the store may have been recovered from before a transfer. Another worker
+/// must know the directory's secret.
 fn find_directory(records: &Records<'_>, volume: &mut Volume) {
     // An operator who has begun a restore has chosen the backup.
-    if is_transferring(volume)
-        || !matches!(records.condition(volume), Condition::MachineRemoved | Condition::Missing)
-    {
+    if is_transferring(volume) {
         return;
     }
-    let found = records.inventories().filter_map(|(machine, inventory)| {
-        let mark = inventory.volumes.get(&volume.name)?.mark.as_ref()?;
-        let is_free = records.at(machine, &volume.name).is_none_or(|other| other.id == volume.id);
-        (mark.id == volume.id && mark.generation >= volume.generation && is_free)
-            .then_some((mark.generation, machine))
+    let credible = records.findings(volume).into_iter().filter(|(machine, holding)| {
+        **machine == volume.machine || records.is_trusted(machine) || proof(holding) == volume.proof
     });
-    let Some((generation, machine)) = found.max() else { return };
-    volume.generation = generation;
-    if volume.machine != *machine {
-        volume.moved_from = std::mem::replace(&mut volume.machine, machine.clone());
+    let newest = credible.max_by_key(|(_, holding)| holding.mark.as_ref().map(|mark| mark.generation));
+    if let Some((machine, holding)) = newest {
+        accept_directory(volume, machine, holding);
     }
+}
+
+/// Makes a record name a directory that a machine has reported.
+pub(super) fn accept_directory(volume: &mut Volume, machine: &str, holding: &Holding) {
+    volume.generation = holding.mark.as_ref().map_or(volume.generation, |mark| mark.generation);
+    volume.proof.clear();
+    if volume.machine != machine {
+        volume.moved_from = std::mem::replace(&mut volume.machine, machine.to_owned());
+    }
+}
+
+fn proof(holding: &Holding) -> String {
+    Sha256::digest(&holding.secret).iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 /// Copies what the volume's machine reports into the record.
@@ -296,6 +318,9 @@ fn follow_machine(state: &State, records: &Records<'_>, volume: &mut Volume) {
     let holding = records.inventory(&volume.machine).and_then(|it| it.volumes.get(&volume.name));
     if let Some(holding) = holding.filter(|holding| holding.mark == mark) {
         volume.origin = Origin::Marked;
+        if volume.proof.is_empty() && !holding.secret.is_empty() {
+            volume.proof = proof(holding);
+        }
         volume.labels.clone_from(&holding.labels);
         volume.options.clone_from(&holding.options);
     }
@@ -333,15 +358,17 @@ fn is_abandoned(state: &State, records: &Records<'_>, volume: &Volume) -> bool {
 
 /// Whether the record describes no data that anything could use.
 fn is_pointless(state: &State, records: &Records<'_>, volume: &Volume) -> bool {
-    if is_transferring(volume) {
+    if is_transferring(volume) || claims::entry(records, volume).is_some() {
         return false;
     }
+    let is_deleted_claim = volume.persistent_volume().is_some();
     if !state.nodes.contains_key(&volume.machine) {
-        return volume.per_machine || volume.users.is_empty() && volume.last_backup.is_none();
+        let is_unneeded = volume.per_machine || volume.users.is_empty();
+        return is_deleted_claim || is_unneeded && volume.last_backup.is_none();
     }
     let holding = records.inventory(&volume.machine).map(|inventory| inventory.volumes.get(&volume.name));
     match holding {
-        Some(None) => volume.origin == Origin::New && volume.users.is_empty(),
+        Some(None) => is_deleted_claim || volume.origin == Origin::New && volume.users.is_empty(),
         // The user created the volume with options that keep its data on a file server.
         Some(Some(holding)) => volume.origin != Origin::Marked && !policy::holds_data(&holding.options),
         None => false,

@@ -6,7 +6,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use swarm_api::agent::Assignment;
-use swarm_api::volumes::{Holding, Inventory, Mark, Origin, Phase, Replica, TransferReport, Volume};
+use swarm_api::volumes::{
+    Clearance, Holding, Inventory, Mark, Origin, Phase, Replica, TransferReport, Volume,
+};
 use swarm_api::{MountType, TaskState};
 use swarm_core::volumes::Catalog;
 
@@ -29,6 +31,10 @@ pub(crate) struct Disks {
     pub(crate) full: BTreeSet<String>,
     /// The phase of a transfer in which the receiving machine does nothing.
     pub(crate) stops_at: Option<Phase>,
+    /// The names of the volumes on which a plain container runs.
+    pub(crate) visited: BTreeSet<String>,
+    /// The names of the volumes that a pod has mounted.
+    pub(crate) with_pod: BTreeSet<String>,
     removed: BTreeMap<String, Vec<Mark>>,
     /// What the transfers have copied, by the ids of the transfer and the volume.
     staged: BTreeMap<Key, Rows>,
@@ -143,6 +149,14 @@ impl Disks {
         inventory.volumes =
             own.map(|((_, name), directory)| (name.clone(), directory.holding.clone())).collect();
         inventory.removed = self.removed.get(machine).cloned().unwrap_or_default();
+        for volume in catalog.volumes.values().filter(|volume| volume.machine == machine) {
+            let Some(mut clearance) = volume.transfer.as_ref().map(Clearance::new) else { continue };
+            clearance.pods.extend(self.with_pod.get(&volume.name).cloned());
+            if self.visited.contains(&volume.name) {
+                clearance.obstacle = "a container uses it".to_owned();
+            }
+            inventory.clearances.insert(volume.id.clone(), clearance);
+        }
         has_changed | (catalog.inventories.insert(machine.to_owned(), inventory.clone()) != Some(inventory))
     }
 
@@ -160,10 +174,15 @@ impl Disks {
             if let Some(rows) = self.staged.remove(&key(&transfer.id, &volume.id)) {
                 let mut directory = Directory { rows, ..Directory::default() };
                 directory.holding.mark = Some(volume.mark());
+                directory.holding.secret = format!("{machine}{}", transfer.id);
                 self.directories.insert(place, directory);
             }
-        } else if mark == Some(None) && volume.origin != Origin::Marked {
-            self.directories.entry(place).or_default().holding.mark = Some(volume.mark());
+        } else if mark == Some(None) && volume.origin != Origin::Marked
+            || mark.is_some() && volume.origin == Origin::Adopted
+        {
+            let holding = &mut self.directories.entry(place).or_default().holding;
+            holding.mark = Some(volume.mark());
+            holding.secret = format!("{machine}{}", volume.id);
         }
     }
 

@@ -50,12 +50,16 @@ impl Container {
     }
 }
 
-/// Lists the containers that have processes.
+/// Lists the containers that have processes, including those of pods with a local volume.
 pub(super) async fn containers(socket: &Path) -> Result<Vec<Container>> {
     let engine = Client::local(socket, ENGINE_TIMEOUT);
     let listed = engine.json::<Vec<Container>>(&Request::get("/containers/json")).await;
     let mut containers = listed.context("could not list the containers")?;
     containers.retain(|container| container.state != "restarting");
+    match engine.json::<Vec<Container>>(&Request::get("/_node/pod-containers")).await {
+        Err(Error::Status(StatusCode::NOT_FOUND, _)) => {}
+        listed => containers.extend(listed.context("could not list the containers of pods")?),
+    }
     Ok(containers)
 }
 
@@ -115,8 +119,12 @@ pub(super) async fn resume(socket: &Path) -> Result<()> {
 }
 
 async fn change(socket: &Path, id: &str, verb: &str) -> Result<()> {
-    match Client::local(socket, ENGINE_TIMEOUT).call(&Request::post(format!("/containers/{id}/{verb}"))).await
-    {
+    let engine = Client::local(socket, ENGINE_TIMEOUT);
+    let mut outcome = engine.call(&Request::post(format!("/containers/{id}/{verb}"))).await;
+    if matches!(outcome, Err(Error::Status(StatusCode::NOT_FOUND, _))) {
+        outcome = engine.call(&Request::post(format!("/_node/pod-containers/{id}/{verb}"))).await;
+    }
+    match outcome {
         Ok(_) | Err(Error::Status(StatusCode::NOT_FOUND | StatusCode::CONFLICT, _)) => Ok(()),
         Err(error) => Err(error).with_context(|| format!("could not {verb} the container {id:.12}")),
     }

@@ -1,5 +1,6 @@
 //! Tests that services stay with their data, and that volumes move and come back without losing a write.
 
+mod claims;
 mod homes;
 mod records;
 mod transfers;

@@ -1,7 +1,8 @@
 //! Tests that a volume is created once, and that all its users run where it is.
 
 use serde_json::{Value, json};
-use swarm_api::volumes::Origin;
+use swarm_api::NodeRole;
+use swarm_api::volumes::{Mark, Origin};
 use swarm_core::admit::{nodes, services};
 
 use super::{label, mounts, on, places, reason, record, report};
@@ -272,16 +273,86 @@ fn a_task_waits_while_its_volumes_are_on_different_machines() {
 }
 
 #[test]
-fn a_directory_keeps_its_id_if_the_store_loses_the_record() {
+fn only_a_managers_directory_keeps_its_id_if_the_store_loses_the_record() {
+    for role in [NodeRole::Manager, NodeRole::Worker] {
+        let mut world = database(json!({}));
+        world.state.nodes.get_mut("m0").unwrap().spec.role = role;
+        let id = record(&world, "data").id;
+        world.remove("db");
+        world.run(3);
+        let rows = world.disks.rows("m0", "data").clone();
+        world.catalog.volumes.clear();
+        world.homes.clear();
+        world.create("db", &[mounts(&["data"])]);
+        world.run(10);
+        assert_eq!(world.running("db"), "v1@m0");
+        assert!(world.disks.rows("m0", "data").is_superset(&rows));
+        assert_eq!(record(&world, "data").id == id, role == NodeRole::Manager);
+    }
+}
+
+#[test]
+fn a_worker_gets_neither_a_service_nor_a_backup_by_reporting_a_volume() {
     let mut world = database(json!({}));
-    let id = record(&world, "data").id;
-    world.remove("db");
+    let volume = record(&world, "data");
+    for (machine, mark) in [("m1", volume.mark()), ("m2", Mark::new("other", 1))] {
+        let directory = world.disks.directories.entry((machine.into(), "data".into())).or_default();
+        directory.holding.mark = Some(mark);
+        directory.holding.secret.clone_from(&volume.proof);
+    }
+    world.create("worker", &[mounts(&["data"])]);
     world.run(3);
-    world.catalog.volumes.clear();
-    world.homes.clear();
-    world.create("db", &[mounts(&["data"])]);
+    assert_eq!((world.running("worker").as_str(), places(&world).as_str()), ("v1@m0", "data@m0"));
+    world.shut_down("m0");
+    world.write(nodes::removal("m0"));
+    world.run(700);
+    assert_eq!((world.running("db").as_str(), places(&world).as_str()), ("", "data@m0"));
+}
+
+#[test]
+fn a_volume_is_no_cache_while_another_service_keeps_its_data_there() {
+    let mut world = database(json!({}));
+    world.create("web", &[replicas(3), mounts(&["data"]), label("ignore")]);
     world.run(3);
-    assert_eq!((world.running("db").as_str(), record(&world, "data").id), ("v1@m0", id));
+    assert_eq!((world.running("web").as_str(), places(&world).as_str()), ("v1@m0 v1@m0 v1@m0", "data@m0"));
+}
+
+#[test]
+fn a_service_returns_to_its_volume_when_it_is_no_cache_any_more() {
+    let mut world = database(json!({}));
+    world.update("db", &[label("ignore"), replicas(3)]);
+    world.run(3);
+    assert_eq!(world.running("db"), "v1@m0 v1@m1 v1@m2");
+    world.update("db", &[json!({ "Labels": {} })]);
+    world.run(10);
+    assert_eq!((world.running("db").as_str(), places(&world).as_str()), ("v1@m0 v1@m0 v1@m0", "data@m0"));
+    assert_eq!(report(&world)["volumes"][0]["duplicates"], json!(["m1", "m2"]));
+}
+
+#[test]
+fn replicas_may_share_a_volume_with_the_label_or_if_they_did_before_the_upgrade() {
+    let mut world = World::new(1);
+    before_upgrade(&mut world, |world| {
+        world.create("old", &[replicas(2), mounts(&["data"])]);
+        world.create("single", &[mounts(&["data"])]);
+    });
+    world.update("single", &[replicas(2)]);
+    world.create("new", &[replicas(2), mounts(&["data"])]);
+    world.create("labelled", &[mounts(&["data"]), json!({ "Labels": { "rmachine.shared": "true" } })]);
+    world.run(3);
+    assert_eq!(Vec::from_iter(&record(&world, "data").sharers), ["labelled", "old"]);
+}
+
+#[test]
+fn a_mount_point_is_on_record_until_the_service_runs_without_it() {
+    let mut world = database(json!({}));
+    let paths = |world: &World| Vec::from_iter(record(world, "data").mount_points.into_values().flatten());
+    world.update("db", &[mounts(&[]), on("nowhere")]);
+    world.run(10);
+    assert_eq!(paths(&world), ["/data"]);
+    world.update("db", &[on("m1")]);
+    world.run(10);
+    assert_eq!((world.running("db").as_str(), paths(&world).len()), ("v1@m1", 0));
 }
 
 #[test]

@@ -46,16 +46,17 @@ fn at_phase(world: &mut World, wanted: Phase, event: impl FnOnce(&mut World)) {
 }
 
 /// Saves a volume in the bucket, and returns the request that restores it.
-fn back_up(world: &mut World, name: &str) -> RestoreRequest {
+pub(super) fn back_up(world: &mut World, name: &str) -> RestoreRequest {
     let volume = record(world, name);
     let mut request = RestoreRequest::default();
-    name.clone_into(&mut request.backup.snapshot);
-    world.disks.bucket.insert(name.to_owned(), world.disks.rows(&volume.machine, name).clone());
+    request.backup.snapshot = name.replace('/', "");
+    let rows = world.disks.rows(&volume.machine, name).clone();
+    world.disks.bucket.insert(request.backup.snapshot.clone(), rows);
     request.saved = Some(volume);
     request
 }
 
-fn restore(world: &mut World, request: &RestoreRequest) -> Result<(), String> {
+pub(super) fn restore(world: &mut World, request: &RestoreRequest) -> Result<(), String> {
     let id = &request.saved.as_ref().unwrap().id;
     world.request(|requests| requests.restore_volume(id, request))
 }
@@ -292,6 +293,43 @@ fn a_store_from_before_a_move_finds_the_moved_volumes() {
     world.catalog.volumes = volumes;
     world.homes = homes;
     update(&mut world, 1);
+    assert_eq!(report(&world)["volumes"][0]["found_on"], json!(["m2"]));
+    move_to(&mut world, "data", "m2").unwrap();
+    world.run(3);
     assert_eq!((places(&world).as_str(), world.running("db").as_str()), ("data@m2 uploads@m2", "v1@m2"));
     assert_no_row_is_lost(&world);
+}
+
+#[test]
+fn a_plain_container_ends_a_move_or_a_restore_before_any_task_stops() {
+    let mut world = shop();
+    let request = back_up(&mut world, "data");
+    world.disks.visited.insert("data".into());
+    for is_restore in [false, true] {
+        if is_restore { restore(&mut world, &request) } else { move_to(&mut world, "data", "m1") }.unwrap();
+        world.run(5);
+        assert_eq!(record(&world, "data").transfer.unwrap().error, "a container uses it");
+        assert_eq!(world.tasks("db", TaskState::Shutdown).len(), 0);
+    }
+}
+
+#[test]
+fn a_global_service_waits_for_its_backup_on_the_machine_that_replaces_a_lost_one() {
+    let mut world = World::new(2);
+    world.create("agent", &[mounts(&["data"]), json!({ "Mode.Global": {} }), on("m0")]);
+    world.run(3);
+    let request = back_up(&mut world, "data");
+    world.catalog.volumes.values_mut().for_each(|volume| volume.last_backup = Some(request.backup.clone()));
+    world.shut_down("m0");
+    world.write(nodes::removal("m0"));
+    let mut presence = world.state.presences["m1"].clone();
+    presence.description.hostname = "m0".into();
+    world.write([swarm_core::Change::Presence("new".into(), Some(presence))]);
+    world.run(10);
+    assert_eq!((world.running("agent").as_str(), places(&world).as_str()), ("", "data@m0"));
+    assert!(report(&world)["notes"].to_string().contains("has replaced a lost machine"));
+    restore(&mut world, &request).unwrap();
+    world.run(10);
+    assert_eq!(world.running("agent"), "v1@new");
+    assert!(world.disks.rows("new", "data").is_superset(&world.disks.bucket["data"]));
 }
