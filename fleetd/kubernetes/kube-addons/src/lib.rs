@@ -21,6 +21,7 @@ use kube_client::{BoxFuture, Caches, Client};
 use kube_core::Settings;
 use tokio::time::sleep;
 
+pub use crate::volumes::LocalVolume;
 use crate::writes::Writer;
 
 /// The delay before the next round, which lets a burst of changes and our own writes reach the caches.

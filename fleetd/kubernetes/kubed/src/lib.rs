@@ -6,6 +6,7 @@
 //! manager's kubed (`peer`). The decisions are made in `kube-core`.
 
 mod certificates;
+mod claims;
 mod daemon;
 mod emulation;
 mod files;

@@ -7,6 +7,7 @@
 //! | `/_rmachine/cluster/public/kubernetes/data/ADDRESS` | when that manager's kv got its data directory | read |
 //! | `/_rmachine/kubernetes/node/NAME` | the id of the machine that is this node | |
 //! | `/_rmachine/kubernetes/drained/ID` | empty; the machine's pods have left, and it takes no new pods yet | |
+//! | `/_rmachine/kubernetes/successor/NAME` | the PersistentVolume that is about to replace the one of this name | |
 //! | `/_rmachine/kubernetes/restart` | the address of the manager whose turn it is to start its API server | |
 //!
 //! The key `restart` is attached to a lease. Its value is empty if release 0.3.0 wrote it.

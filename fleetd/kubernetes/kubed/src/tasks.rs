@@ -9,6 +9,7 @@ use kube_core::layout::private;
 use kube_core::{Settings, service};
 use tokio::sync::watch;
 
+use crate::claims::Claims;
 use crate::forwarder::Forwarder;
 use crate::member::Member;
 use crate::nodes::Nodes;
@@ -39,6 +40,8 @@ pub(crate) async fn start(
     let mut tasks = vec![forwarder.clone().listen().await?, crate::images::listen(member.node.address)?];
     if member.is_manager {
         tasks.push(peer::server::listen(store.clone()).await?);
+        let claims = Claims { client: client.clone(), nodes: caches.nodes.clone(), store: store.clone() };
+        clients.push(Box::pin(claims.run()));
         let nodes = Nodes {
             client: client.clone(),
             cache: caches.nodes.clone(),

@@ -13,7 +13,7 @@ use kube_client::objects::{Node, Object, PersistentVolume};
 use kube_client::{Cache, Client, Snapshot};
 use serde_json::json;
 
-use super::{DELETED, NODE, is_discarded, is_ours};
+use super::{DELETED, HAS_DATA, NODE, is_discarded, is_ours};
 
 const RETRY: Duration = Duration::from_secs(10);
 
@@ -62,6 +62,8 @@ fn reconcile(volumes: &Snapshot<PersistentVolume>, node: &str, root: &Path) -> (
         let done = directory(volume, root).and_then(|path| {
             if is_discarded(volume) {
                 remove(&path).map(|()| deleted.push(volume.metadata.uid.as_str()))
+            } else if volume.metadata.annotations.contains_key(HAS_DATA) {
+                Ok(())
             } else {
                 create(root, &path)
             }
@@ -150,6 +152,16 @@ mod tests {
             assert_eq!(round(&root, &path, "a", "Released", "Delete"), ("1".into(), false));
             assert!(!path.exists());
         }
+    }
+
+    #[test]
+    fn a_directory_that_has_existed_is_not_created_again() {
+        let root = tempfile::tempdir().unwrap();
+        let path = root.path().join("pvc-1");
+        let annotations = json!({PROVISIONED_BY: PROVISIONER, NODE: "a", HAS_DATA: "true"});
+        let volume = json!({"metadata": {"annotations": annotations}, "spec": {"local": {"path": path}}});
+        assert_eq!(reconcile(&snapshot(&[volume]), "a", root.path()), (String::new(), false));
+        assert!(!path.exists());
     }
 
     #[test]

@@ -58,7 +58,6 @@ fn provision(
         return Some(Write::Patch(path, json!({"metadata": {"annotations": {SELECTED_NODE: null}}})));
     };
     let name = volume_name(claim);
-    let term = json!({"matchExpressions": [{"key": HOSTNAME, "operator": "In", "values": [node.metadata.label(HOSTNAME)]}]});
     let volume = json!({
         "metadata": {
             "name": name,
@@ -76,10 +75,16 @@ fn provision(
                 "namespace": metadata.namespace, "name": metadata.name, "uid": metadata.uid,
             },
             "local": {"path": format!("{}/{DIRECTORY}/{name}", kube_core::layout::DIRECTORY)},
-            "nodeAffinity": {"required": {"nodeSelectorTerms": [term]}},
+            "nodeAffinity": affinity(node),
         },
     });
     Some(Write::Create(PersistentVolume::PATH.into(), volume))
+}
+
+/// Returns the affinity that ties a volume's pods to its node.
+pub(super) fn affinity(node: &Node) -> Value {
+    let term = json!({"matchExpressions": [{"key": HOSTNAME, "operator": "In", "values": [node.metadata.label(HOSTNAME)]}]});
+    json!({"required": {"nodeSelectorTerms": [term]}})
 }
 
 fn unsupported(claim: &PersistentVolumeClaim, class: &Value) -> Option<&'static str> {
