@@ -121,29 +121,33 @@ fn start_move(volumes: &Volumes<'_>, status: &VolumeStatus, args: &Move) -> Resu
     let (Some(machine), false) = (&args.machine, args.cancel) else { return cancel(volumes, status) };
     let to = machine_id(volumes, machine)?;
     if is_same_machine(&volume.machine, &to) && volume.transfer.is_none() {
-        eprintln!("{} is on {machine} already", volume.name);
+        eprintln!("{} is on {machine} already", volume.title());
         return Ok(());
     }
-    watch::transfer(volumes, &volumes.start_move(&volume.id, &to)?)
+    let started = volumes.start_move(&volume.id, &to)?;
+    if started.is_empty() {
+        eprintln!("{} is the directory that {machine} has", volume.title());
+    }
+    watch::transfer(volumes, &started)
 }
 
 fn cancel(volumes: &Volumes<'_>, status: &VolumeStatus) -> Result<(), Failure> {
     let volume = &status.volume;
     let Some(transfer) = &volume.transfer else {
-        return Err(Failure::new(format!("{} is neither being moved nor restored", volume.name))
+        return Err(Failure::new(format!("{} is neither being moved nor restored", volume.title()))
             .hint(format!("it is on {}", volume.hostname)));
     };
     volumes.cancel_transfer(&volume.id)?;
     eprintln!(
         "Cancelled the {} of {}",
         if transfer.backup.is_some() { "restore" } else { "move" },
-        volume.name
+        volume.title()
     );
     Ok(())
 }
 
 fn back_up(volumes: &Volumes<'_>, status: &VolumeStatus, args: &Backup) -> Result<(), Failure> {
-    let name = &status.volume.name;
+    let name = status.volume.title();
     let id = &status.volume.id;
     let failed = |failure: Failure| failure.within(&format!("could not back up {name}"));
     let unwatched = |failure: Failure| {
@@ -176,6 +180,12 @@ fn remove(volumes: &Volumes<'_>, status: &VolumeStatus, args: &Remove) -> Result
     let volume = &status.volume;
     let name = &volume.name;
     let machine = &volume.hostname;
+    if let Some(command) = volume.kubectl_delete()
+        && !volume.claim.is_empty()
+    {
+        return Err(Failure::new(format!("volume {} belongs to Kubernetes", volume.title()))
+            .hint(format!("`{command}` gives it up")));
+    }
     eprintln!(
         "About to forget volume {name} of {machine} (last backup: {})",
         volumes::last_backup(volume, volumes::now())
@@ -201,7 +211,11 @@ fn remove(volumes: &Volumes<'_>, status: &VolumeStatus, args: &Remove) -> Result
     volumes.forget(&volume.id)?;
     eprintln!("Forgot {name}; its backups stay in the bucket");
     if status.condition == Condition::Available && volume.users.is_empty() {
-        eprintln!("hint: `rmachine ssh {machine} docker volume rm {name}` deletes its files");
+        let command = match volume.persistent_volume() {
+            Some(directory) => format!("sudo rm -r /var/lib/kubernetes/volumes/{directory}"),
+            None => format!("docker volume rm {name}"),
+        };
+        eprintln!("hint: `rmachine ssh {machine} {command}` deletes its files");
     }
     Ok(())
 }

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use compose_core::NAMESPACE_LABEL;
 use machine_control::failure::Failure;
 use serde_json::Value;
-use swarm_api::volumes::is_local_type;
+use swarm_api::volumes::{SHARED_LABEL, is_local_type};
 
 /// One service's use of a named volume.
 #[derive(Clone, Debug)]
@@ -98,7 +98,7 @@ pub(crate) fn uses(spec: &Value) -> Vec<Use> {
         let is_per_task = volume.contains(".Task.ID") || volume.contains(".Task.Name");
         let is_harmless = mount["ReadOnly"] == true
             || volume.contains(".Task.")
-            || options["Labels"]["rmachine.shared"] == "true";
+            || [options, spec].iter().any(|it| it["Labels"][SHARED_LABEL] == "true");
         Use {
             writers: if is_harmless { 0 } else { replicas.unwrap_or(1) },
             service: text(&spec["Name"]),
@@ -231,12 +231,13 @@ impl Effect {
             Self::LosesUsers { volume } => format!("{volume} loses its last service, and keeps its data"),
             Self::ChangesPath { volume, service, former, path } => {
                 format!(
-                    "{volume} is mounted at {path} in {service}, which no longer has its data at {former}"
+                    "{volume} is mounted at {path} in {service}, which does not start if its image needs the data at {former}"
                 )
             }
             Self::GetsReplicas { volume, service, count } => {
                 format!(
-                    "{volume} is written by {count} replicas of {service} at once, which would corrupt a database"
+                    "{volume} is written by {count} replicas of {service}; if it holds a VOLUME of their image, only one starts \
+                     without the label {SHARED_LABEL}=true"
                 )
             }
             Self::IsAbsent { volume } => format!("{volume} is external, but does not exist"),
@@ -338,7 +339,7 @@ mod tests {
     fn another_path_and_a_second_replica_are_named() {
         let mut new = spec("shop_db", "postgres:18", "shop_data");
         new["TaskTemplate"]["ContainerSpec"]["Mounts"][0]["Target"] = "/other".into();
-        let expected = "shop_data is mounted at /other in shop_db, which no longer has its data at /data";
+        let expected = "shop_data is mounted at /other in shop_db, which does not start if its image needs the data at /data";
         assert_eq!(effects(&new, true, &[]), [expected]);
 
         let mut new = spec("shop_db", "postgres:15", "shop_data");

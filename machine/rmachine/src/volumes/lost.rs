@@ -68,7 +68,7 @@ pub(crate) fn restore_consented(
 }
 
 fn restore(volumes: &Volumes<'_>, volume: &Volume, limit: Duration) -> Result<(), Failure> {
-    let name = &volume.name;
+    let name = volume.title();
     let by_hand = volumes.command(&format!("restore {}", volumes.list()?.reference(volume)));
     let not_restored = |failure: Failure| {
         failure.within(&format!("volume {name} is not restored")).hint(format!("{by_hand} tries again"))

@@ -7,9 +7,10 @@ use time::format_description::well_known::Rfc3339;
 use time::macros::format_description;
 use time::{OffsetDateTime, PrimitiveDateTime};
 
-/// Returns whether `word` is the volume's `NAME`, `NAME@MACHINE` or id.
+/// Returns whether `word` is the volume's `NAME`, `NAME@MACHINE` or id. A claim's `NAMESPACE/NAME` counts as a name.
 pub(crate) fn is_named(volume: &Volume, word: &str) -> bool {
-    word == volume.id || word == volume.name || word.split_once('@') == Some((&volume.name, &volume.hostname))
+    let name = word.strip_suffix(&format!("@{}", volume.hostname)).unwrap_or(word);
+    word == volume.id || name == volume.name || name == volume.title()
 }
 
 /// Returns the volume that `word` names, if there is one. Fails if there are several.
@@ -23,7 +24,7 @@ pub(crate) fn find<'a>(
     }
     let describe = |volume: &&Volume| {
         let backup = super::last_backup(volume, super::now());
-        format!("{}@{} (id {}, last backup: {backup})", volume.name, volume.hostname, volume.id)
+        format!("{}@{} (id {}, last backup: {backup})", volume.title(), volume.hostname, volume.id)
     };
     let lines: Vec<_> = found.iter().map(describe).collect();
     Err(Failure::new(format!("there are {} volumes named `{word}`", found.len()))

@@ -30,7 +30,7 @@ enum State {
 /// Waits for the transfer that the volumes in `started` have in common.
 pub(crate) fn transfer(volumes: &Volumes<'_>, started: &[Volume]) -> Result<(), Failure> {
     let Some(transfer) = started.iter().find_map(|volume| volume.transfer.as_ref()) else { return Ok(()) };
-    let names = Vec::from_iter(started.iter().map(|volume| volume.name.as_str())).join(", ");
+    let names = Vec::from_iter(started.iter().map(Volume::title)).join(", ");
     let to = volumes.machine_name(&transfer.to);
     let (verb, participle, place) =
         if transfer.backup.is_some() { ("restore", "Restored", "on") } else { ("move", "Moved", "to") };
@@ -51,7 +51,7 @@ pub(crate) fn transfer(volumes: &Volumes<'_>, started: &[Volume]) -> Result<(), 
             .within(&format!("stopped watching the {verb} of {names}, which the cluster continues"))
             .hint(format!(
                 "the same command watches it again, and {} cancels it",
-                volumes.command(&format!("{verb} {} --cancel", started[0].name))
+                volumes.command(&format!("{verb} {} --cancel", started[0].title()))
             ))),
     }
 }

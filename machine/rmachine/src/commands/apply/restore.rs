@@ -151,7 +151,7 @@ fn print_plan(run: &Run<'_>, bucket: &Bucket, backup: &Fetched) -> Result<(), Fa
         if let Some(last) = &volume.last_backup {
             say!(
                 "volume: {} of {} has a backup of {} ago",
-                volume.name,
+                volume.title(),
                 volume.hostname,
                 age(last.time, now())
             );
@@ -184,7 +184,7 @@ fn restore_volumes(run: &Run<'_>, is_confirmed: bool) -> Result<(), Failure> {
     for (volume, request) in &selection.restores {
         say!(
             "volume: {} is restored from its backup of {} ago",
-            volume.name,
+            volume.title(),
             age(request.backup.time, now())
         );
     }
@@ -244,8 +244,11 @@ fn start(
         eventually(volumes.context, limit, || volumes.start_restore(&volume.id, &request))
     };
     if volume.per_machine {
-        // A global service does not wait, so it may already have a new volume on the machine of the same name.
-        return attempt(&volume.hostname, Duration::ZERO).or_else(|failure| {
+        // A global service waits for its volume only on the machine of the same name.
+        let has_namesake = volumes.machines()?.iter().any(|(name, _)| name.as_str() == volume.hostname);
+        let limit =
+            if has_namesake { deadline.saturating_duration_since(Instant::now()) } else { Duration::ZERO };
+        return attempt(&volume.hostname, limit).or_else(|failure| {
             volumes.context.cancel().check()?;
             let command = volumes.command(&format!("restore {} --as NAME", volume.id));
             eprintln!("warning: {}@{} is not restored: {}", volume.name, volume.hostname, failure.message);
@@ -261,7 +264,7 @@ fn start(
         eprintln!("Waiting up to {} s for the new machines, because {}", left.as_secs(), failure.message);
         attempt("", left)
     });
-    outcome.map_err(|failure| failure.within(&format!("could not restore {}", volume.name)))
+    outcome.map_err(|failure| failure.within(&format!("could not restore {}", volume.title())))
 }
 
 /// What to do about the volumes of a restored store.
@@ -291,6 +294,10 @@ fn select(records: &[VolumeStatus], saved: &[Volume], mounted: &BTreeSet<String>
         } else if *condition == Condition::MachineRemoved {
             match saved.iter().find(|saved| saved.id == volume.id).and_then(request_for) {
                 Some(request) => selection.restores.push((volume.clone(), request)),
+                None if !volume.claim.is_empty() => selection.notes.push(format!(
+                    "{} has no backup, so its pods wait until you delete the claim",
+                    volume.claim
+                )),
                 None if !volume.users.is_empty() && !volume.per_machine => {
                     selection.lacking.push(volume.name.clone())
                 }
@@ -306,9 +313,12 @@ fn select(records: &[VolumeStatus], saved: &[Volume], mounted: &BTreeSet<String>
         if mounted.contains(&saved.name) && taken.insert(&saved.name) {
             selection.restores.extend(request_for(saved).map(|request| (saved.clone(), request)));
         } else {
+            let target = if saved.persistent_volume().is_some() { " --as NAMESPACE/CLAIM" } else { "" };
             selection.notes.push(format!(
-                "{} of {} is only in the bucket; `rmachine volume restore {}` brings it back",
-                saved.name, saved.hostname, saved.id
+                "{} of {} is only in the bucket; `rmachine volume restore {}{target}` brings it back",
+                saved.title(),
+                saved.hostname,
+                saved.id
             ));
         }
     }

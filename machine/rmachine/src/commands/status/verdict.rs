@@ -65,7 +65,7 @@ pub(super) fn of(report: &Report) -> Value {
 fn volume_row(volume: &Volume) -> Value {
     json!({
         "Id": volume.id,
-        "Name": volume.name,
+        "Name": volume.title(),
         "Machine": volume.hostname,
         "Users": volume.users,
         "LastBackup": volume.last_backup.as_ref().map(|backup| backup.time),
@@ -111,7 +111,12 @@ fn problems(report: &Report) -> Vec<String> {
         .extend(report.volumes.iter().filter(|(_, is_waiting)| *is_waiting).map(|(note, _)| note.clone()));
     for status in &report.volume_records.volumes {
         for problem in report.volume_records.problems(status, cluster.as_str(), report.time) {
-            problems.push(format!("volume {}: {}: {}", status.volume.name, problem.reason, problem.remedy));
+            problems.push(format!(
+                "volume {}: {}: {}",
+                status.volume.title(),
+                problem.reason,
+                problem.remedy
+            ));
         }
     }
     for machine in &report.machines {

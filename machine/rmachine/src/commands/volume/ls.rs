@@ -29,7 +29,11 @@ pub(super) struct List {
 
 pub(super) fn run(volumes: &Volumes<'_>, listing: &Listing, args: &List) -> Result<(), Failure> {
     let sizes = sizes(volumes, listing)?;
-    let size = |status: &VolumeStatus| sizes.get(&status.volume.id).copied();
+    let size = |VolumeStatus { volume, .. }: &VolumeStatus| match volume.persistent_volume() {
+        // No engine measures a claim's directory.
+        Some(_) => volume.last_backup.as_ref().map(|backup| backup.bytes),
+        None => sizes.get(&volume.id).copied(),
+    };
     let cluster = volumes.cluster.as_str();
     let now = volumes::now();
     if args.json || args.format.is_some() {
@@ -42,7 +46,7 @@ pub(super) fn run(volumes: &Volumes<'_>, listing: &Listing, args: &List) -> Resu
     }
     for status in &listing.volumes {
         for problem in listing.problems(status, cluster, now) {
-            eprintln!("warning: volume {}: {}: {}", status.volume.name, problem.reason, problem.remedy);
+            eprintln!("warning: volume {}: {}: {}", status.volume.title(), problem.reason, problem.remedy);
         }
     }
     listing.advice(cluster).iter().for_each(|advice| eprintln!("note: {advice}"));
@@ -52,7 +56,7 @@ pub(super) fn run(volumes: &Volumes<'_>, listing: &Listing, args: &List) -> Resu
 fn row(status: &VolumeStatus, size: Option<u64>, now: Timestamp) -> Vec<String> {
     let volume = &status.volume;
     vec![
-        volume.name.clone(),
+        volume.title().to_owned(),
         volume.hostname.clone(),
         state(status).to_owned(),
         size.map_or_else(|| "-".to_owned(), volumes::size),
@@ -65,7 +69,7 @@ fn to_json(status: &VolumeStatus, size: Option<u64>) -> Value {
     let volume = &status.volume;
     json!({
         "Id": volume.id,
-        "Name": volume.name,
+        "Name": volume.title(),
         "Machine": volume.hostname,
         "State": state(status),
         "Size": size,

@@ -61,9 +61,9 @@ pub(super) fn run(volumes: &Volumes<'_>, listing: &Listing, args: &Restore) -> R
     }
     let backups = volumes.backups(&volume.id)?;
     request.backup = select::backup(&backups, args.at).cloned().ok_or_else(|| match backups.first() {
-        Some(oldest) => Failure::new(format!("{} has no backup that is so old", volume.name))
+        Some(oldest) => Failure::new(format!("{} has no backup that is so old", volume.title()))
             .hint(format!("its oldest backup is from {}", select::format_time(oldest.time))),
-        None => Failure::new(format!("{} has no backup", volume.name)).hint(format!(
+        None => Failure::new(format!("{} has no backup", volume.title())).hint(format!(
             "{} lists all volumes in the bucket, including earlier ones of the same name",
             volumes.command("backups")
         )),
@@ -76,12 +76,15 @@ pub(super) fn run(volumes: &Volumes<'_>, listing: &Listing, args: &Restore) -> R
     let time = request.backup.time;
     eprintln!(
         "About to restore {} from its backup of {} ({} ago, {})",
-        volume.name,
+        volume.title(),
         select::format_time(time),
         age(time, now()),
         volumes::size(request.backup.bytes)
     );
-    eprintln!("{}", consequence(&volume, present, &request.new_name));
+    match listing.volumes.iter().find(|it| Some(&it.volume.claim) == args.new_name.as_ref()) {
+        Some(claim) => eprintln!("{}", consequence(&claim.volume, Some(claim), "")),
+        None => eprintln!("{}", consequence(&volume, present, &request.new_name)),
+    }
     if !args.yes && !ask("Are you sure?")? {
         return Err(Failure::new("nothing was restored").hint("`--yes` skips the question"));
     }
@@ -90,7 +93,7 @@ pub(super) fn run(volumes: &Volumes<'_>, listing: &Listing, args: &Restore) -> R
 
 /// Returns the volume that an earlier run of the same command is still filling.
 fn under_way<'a>(listing: &'a Listing, source: &Volume, request: &RestoreRequest) -> Option<&'a Volume> {
-    let name = if request.new_name.is_empty() { &source.name } else { &request.new_name };
+    let name = if request.new_name.is_empty() { source.title() } else { &request.new_name };
     listing.volumes.iter().map(|status| &status.volume).find(|volume| {
         let Some(transfer) = volume.transfer.as_ref().filter(|it| it.phase != Phase::Failed) else {
             return false;
@@ -98,7 +101,7 @@ fn under_way<'a>(listing: &'a Listing, source: &Volume, request: &RestoreRequest
         let has_backup =
             transfer.backup.as_ref().is_some_and(|it| it.backup.snapshot == request.backup.snapshot);
         let has_target = request.to.is_empty() || volumes::is_same_machine(&request.to, &transfer.to);
-        volume.name == *name && has_backup && has_target
+        volume.title() == name && has_backup && has_target
     })
 }
 
@@ -112,7 +115,12 @@ fn consequence(volume: &Volume, present: Option<&VolumeStatus>, new_name: &str) 
     if !present.is_some_and(has_data) {
         return "The cluster no longer has its data, so all changes since that backup stay lost.".to_owned();
     }
-    let replaced = format!("WARNING: This replaces its present data on {}", volume.hostname);
+    let replaced = match volume.persistent_volume() {
+        Some(_) => {
+            format!("WARNING: This replaces the data of the claim {} on {}", volume.title(), volume.hostname)
+        }
+        None => format!("WARNING: This replaces its present data on {}", volume.hostname),
+    };
     if volume.users.is_empty() {
         format!("{replaced}.")
     } else {
@@ -139,11 +147,11 @@ pub(super) fn list(volumes: &Volumes<'_>, listing: &Listing, args: &Backups) -> 
         }));
     } else {
         let mut saved = Vec::from_iter(volumes.saved()?.into_iter().map(|saved| saved.volume));
-        saved.sort_by(|one, other| one.name.cmp(&other.name));
+        saved.sort_by(|one, other| one.title().cmp(other.title()));
         lines.push(["NAME", "MACHINE", "ID", "LAST BACKUP"].map(str::to_owned).to_vec());
         lines.extend(saved.iter().map(|volume| {
             vec![
-                volume.name.clone(),
+                volume.title().to_owned(),
                 volume.hostname.clone(),
                 volume.id.clone(),
                 volumes::last_backup(volume, now()),
@@ -168,7 +176,7 @@ fn in_bucket(volumes: &Volumes<'_>, word: &str, has_key: bool) -> Result<Volume,
         ))
     })?;
     if !has_key && saved.iter().any(|saved| saved.volume.id == found.id && saved.is_locked) {
-        return Err(Failure::new(format!("another cluster took the backups of {}", found.name))
+        return Err(Failure::new(format!("another cluster took the backups of {}", found.title()))
             .hint(format!("{} opens them", volumes.command(&format!("restore {word} --key FILE")))));
     }
     Ok(found.clone())

@@ -75,13 +75,16 @@ pub(crate) fn describe(status: &VolumeStatus, terms: Terms, fate: Fate, now: Tim
             "cannot be read on {machine}, so it is restored from its backup of {} ago; later changes are lost",
             age.unwrap_or_default()
         ),
+        _ if has_waiting_users && volume.persistent_volume().is_some() => {
+            format!("{end}, and its pods wait until you delete the claim; {backup}")
+        }
         Fate::GiveUp if has_waiting_users => format!("{end}, and starts empty on another machine; {backup}"),
         _ if has_waiting_users => format!("{end}, and its services wait; {backup}"),
         _ => format!("{end}; {backup}"),
     };
     let users =
         if volume.users.is_empty() { "unused".to_owned() } else { format!("used by {}", users(volume)) };
-    format!("{} ({users}) {outcome}", volume.name)
+    format!("{} ({users}) {outcome}", volume.title())
 }
 
 /// Returns the line of a plan about a machine's volumes that have no record, such as those of plain containers.

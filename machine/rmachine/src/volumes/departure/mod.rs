@@ -16,7 +16,7 @@ use machine_control::machine::Machine;
 use machine_core::cluster::Cluster;
 use machine_driver::Scope;
 use machine_types::{MachineName, State};
-use swarm_api::volumes::{Condition, Phase, Volume, VolumeStatus};
+use swarm_api::volumes::{Condition, KUBERNETES_PREFIX, Phase, Volume, VolumeStatus};
 
 use super::select::is_named;
 use super::{Volumes, is_same_machine, lost, now, watch};
@@ -189,7 +189,8 @@ fn unrecorded_data(
             .unwrap_or_else(|_| vec!["unknown, since its engine does not answer".to_owned()]);
     }
     names.retain(|name| !recorded.contains(name.as_str()));
-    if is_node {
+    // Managers of release 0.5.0 keep no records of them.
+    if is_node && !recorded.iter().any(|name| name.starts_with(KUBERNETES_PREFIX)) {
         names.push("any local volumes of Kubernetes".to_owned());
     }
     fates::describe_others(name.as_str(), names, destroys_disk)
@@ -263,8 +264,8 @@ impl Plan {
                     await_removal(context, entry)?;
                     restoring.insert(&entry.cluster);
                 }
-                Fate::GiveUp => forget(context, entry)?,
-                Fate::Move | Fate::Destroy | Fate::Strand => {}
+                Fate::GiveUp if entry.status.volume.persistent_volume().is_none() => forget(context, entry)?,
+                Fate::GiveUp | Fate::Move | Fate::Destroy | Fate::Strand => {}
             }
         }
         restoring.into_iter().try_for_each(|cluster| lost::restore_consented(context, cluster, RESTORE_DELAY))
