@@ -14,6 +14,13 @@ impl Node {
         volumes.find(|volume| volume["name"] == name).cloned().unwrap_or_default()
     }
 
+    /// Returns what `rmachine status` would say about replicas that lack their data, as JSON.
+    #[must_use]
+    pub fn volume_notes(&self) -> String {
+        let listed: Value = serde_json::from_str(&self.must(&curl("GET", "volumes"))).unwrap_or_default();
+        listed["notes"].to_string()
+    }
+
     /// Asks this manager to move a volume, as soon as the volume's machine has reported it.
     pub fn begin_move(&self, name: &str, to: &Node) {
         let volume = self.wait_for_volume(name, |volume| volume["origin"] == "marked");

@@ -21,12 +21,12 @@ const BALANCES: &str =
 const IS_PAUSED: &str = "docker ps -q -f status=paused | wc -l";
 
 /// A computer with the S3 server and `backup.key`, on which a user runs restic.
-struct Desk {
-    node: Node,
+pub(crate) struct Desk {
+    pub(crate) node: Node,
 }
 
 impl Desk {
-    fn start(lab: &Lab) -> Self {
+    pub(crate) fn start(lab: &Lab) -> Self {
         assert!(["weed", "age", "restic"].into_iter().all(test_kit::has));
         let node = lab.node();
         std::fs::write(node.dir().join("s3.sh"), S3).unwrap();
@@ -45,7 +45,7 @@ impl Desk {
     }
 
     /// Returns settings that upload volumes, every so many seconds or only on request.
-    fn settings(&self, seconds: u64, keep: usize) -> Value {
+    pub(crate) fn settings(&self, seconds: u64, keep: usize) -> Value {
         let recipient = self.node.must("age-keygen -y backup.key");
         let upload = json!({"bucket": self.bucket(), "recipient": recipient, "volumes": true});
         json!({"every": {"secs": seconds, "nanos": 0}, "keep": keep, "upload": upload})
@@ -78,7 +78,7 @@ impl Desk {
     }
 }
 
-fn cluster<const N: usize>(lab: &Lab) -> [Node; N] {
+pub(crate) fn cluster<const N: usize>(lab: &Lab) -> [Node; N] {
     let nodes = machines::cluster(lab);
     for node in &nodes {
         node.must(&format!("docker tag busybox {IMAGE}"));
@@ -87,7 +87,7 @@ fn cluster<const N: usize>(lab: &Lab) -> [Node; N] {
 }
 
 /// Calls fleet's API, and returns the response or the message of its error.
-fn call(manager: &Node, method: &str, path: &str, body: Value) -> Result<Value, String> {
+pub(crate) fn call(manager: &Node, method: &str, path: &str, body: Value) -> Result<Value, String> {
     let body = if body.is_null() { String::new() } else { format!("-d '{body}'") };
     let line =
         format!("curl -sS --unix-socket /run/fleet.sock -X {method} {body} http://fleet/fleet/v1/{path}");
@@ -100,11 +100,11 @@ fn get(manager: &Node, path: &str) -> Vec<Value> {
     serde_json::from_value(call(manager, "GET", path, Value::Null).unwrap()).unwrap()
 }
 
-fn configure(manager: &Node, settings: Value) {
+pub(crate) fn configure(manager: &Node, settings: Value) {
     call(manager, "PUT", "backups/settings", settings).unwrap();
 }
 
-fn id_of(manager: &Node, name: &str) -> String {
+pub(crate) fn id_of(manager: &Node, name: &str) -> String {
     let volume = manager.wait_for_volume(name, |volume| volume["origin"] == "marked");
     volume["id"].as_str().unwrap().to_owned()
 }
@@ -124,7 +124,7 @@ fn outcome(manager: &Node, name: &str, request: &Value) -> Result<Value, String>
     if is_done(&volume) { Ok(volume["last_backup"].clone()) } else { Err(volume["backup_error"].to_string()) }
 }
 
-fn back_up(manager: &Node, name: &str) -> Result<Value, String> {
+pub(crate) fn back_up(manager: &Node, name: &str) -> Result<Value, String> {
     outcome(manager, name, &request_backup(manager, name)?)
 }
 

@@ -1,6 +1,7 @@
 //! Volumes as objects of the cluster: they stay with their services, and move with their data.
 
 mod moving;
+mod restoring;
 mod staying;
 
 use swarm_tests::{Lab, Node};

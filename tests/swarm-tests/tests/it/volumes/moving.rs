@@ -10,7 +10,8 @@ use crate::data::{PROGRAMS, create_on, postgresql, wait_until_on};
 
 /// The script that runs PostgreSQL. All nodes share the directory `/shared`, where a lock reveals a second writer. After
 /// the shutdown it writes a large file, so that the last pass of a move takes long enough to be interrupted.
-const POSTGRES: &str = "exec 9>/shared/lock; /usr/bin/flock -n 9 || hostname >>/shared/second-writers
+pub(super) const POSTGRES: &str =
+    "exec 9>/shared/lock; /usr/bin/flock -n 9 || hostname >>/shared/second-writers
 mkdir -p /data/pg; chown nobody /data/pg; chmod 1777 /tmp
 mkdir /shared/created && su -s /bin/sh nobody -c \"$BIN/initdb -N -A trust -D /data/pg\"
 echo 'host all all all trust' >/data/pg/pg_hba.conf
@@ -19,7 +20,7 @@ trap 'kill -INT $!' TERM; wait; wait
 dd if=/dev/urandom of=/data/ballast bs=1M count=32";
 
 /// Returns as soon as the volume's transfer is in this phase. It polls without a pause, because phases may be short.
-fn wait_for_phase(manager: &Node, phase: &str) {
+pub(super) fn wait_for_phase(manager: &Node, phase: &str) {
     let deadline = Instant::now() + Duration::from_secs(90);
     loop {
         let volume = manager.volume("data");

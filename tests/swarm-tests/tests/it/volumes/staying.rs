@@ -110,6 +110,49 @@ fn a_replica_keeps_its_anonymous_volumes_and_never_has_two_writers() {
 }
 
 #[test]
+fn a_database_gets_neither_a_second_replica_nor_an_empty_directory() {
+    let Some(lab) = Lab::new() else { return };
+    let [manager, worker] = swarm(&lab);
+    for node in [&manager, &worker] {
+        node.must("docker commit -c 'VOLUME /d' $(docker create busybox) localhost:1/database");
+    }
+    let wait_for_note = |text: &str| {
+        eventually("the status names the reason", || test_kit::contains(&manager.volume_notes(), text));
+    };
+    let database = COUNTER.replace("busybox", "database");
+    create_on(&manager, &worker, "db", 1, &format!("--mount src=data,dst=/d {database}"));
+    wait_for_starts(&worker, 1);
+    manager.must("docker service scale -d db=3");
+    wait_for_error(&manager, "db", "would get a second writer");
+    wait_for_note("rmachine.shared=true");
+    manager.must("docker service scale -d db=1");
+    eventually("the note is gone", || manager.volume_notes() == "{}");
+    assert_eq!(worker.must("wc -l <root/volumes/data/_data/starts"), "1");
+
+    for (change, starts) in [("--mount-rm /d", 2), ("--mount-rm /d --mount-add src=data,dst=/e", 3)] {
+        manager.must(&format!("{UPDATE} {change} db"));
+        wait_for_note("would start empty, while the data stays in volume data");
+        assert_eq!(manager.must("docker volume ls -q") + &worker.must("docker volume ls -q"), "data");
+        manager.must("docker service rollback -d db");
+        wait_for_starts(&worker, starts);
+    }
+
+    // Replicas that start at the same time do not both get the volume, unless they may share it.
+    let pair = format!("{CREATE} --constraint node.role==worker --replicas 2");
+    manager.must(&format!("{pair} --name twins --mount src=twins,dst=/d {database}"));
+    manager.must(&format!("{pair} --name web --mount src=uploads,dst=/d {COUNTER}"));
+    worker.wait_for("docker ps -q -f name=web | wc -l", "2");
+    wait_for_error(&manager, "twins", "would get a second writer");
+    worker.wait_for("wc -l <root/volumes/twins/_data/starts", "1");
+    manager.must(&format!("{UPDATE} --label-add rmachine.shared=true twins"));
+    worker.wait_for("docker ps -q -f name=twins | wc -l", "2");
+
+    // A user who mounts another volume there means it.
+    manager.must(&format!("{UPDATE} --mount-add dst=/d db"));
+    manager.wait_for_volume("data", |it| it["mount_points"] == json!({}));
+}
+
+#[test]
 fn a_volume_is_neither_pruned_nor_created_again_while_a_service_names_it() {
     const PRUNE: &str = "docker system prune -f && docker volume prune -f --filter all=1";
     let Some(lab) = Lab::new() else { return };

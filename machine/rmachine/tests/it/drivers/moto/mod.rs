@@ -4,6 +4,7 @@
 mod access;
 mod apply;
 mod backups;
+mod claims;
 mod computers;
 mod drains;
 mod guides;

@@ -156,6 +156,12 @@ fn a_rehearsal_leaves_the_original_alone(cloud: &Cloud) {
          echo 'addresses: [10.7.0.50]' >> copy.yaml; rmachine -s copy apply -y --machines-only copy.yaml",
     );
     import_image(cloud, "rmachine -s copy", "r");
+    // A volume that fits no machine ends the command with the reason, after the other volumes are back.
+    cloud.ok("rmachine -s copy ssh r docker node update --label-rm disk r; sed 's/, labels: { disk: big }//' copy.yaml > small.yaml");
+    let refusal = cloud.ok(&format!("! rmachine -s copy {RESTORE} --rehearsal small.yaml 2>&1"));
+    assert!(refusal.contains("Restored shop_pgdata on r"), "{refusal}");
+    assert!(refusal.contains("shop_uploads has nowhere to go: r does not satisfy"), "{refusal}");
+    cloud.ok("rmachine -s copy ssh r docker node update --label-add disk=big r");
     cloud.ok(&format!("rmachine -s copy {RESTORE} --rehearsal copy.yaml"));
     service_reads(cloud, "rmachine -s copy", "third");
     assert_eq!(cloud.ok(&format!("rmachine -s copy kvctl get {address}")), "");
