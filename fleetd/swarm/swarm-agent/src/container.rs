@@ -18,6 +18,8 @@ use crate::engine::{Engine, Result, TIMEOUT, found};
 #[serde(default, rename_all = "PascalCase")]
 pub(crate) struct Container {
     pub(crate) id: String,
+    /// The id of the image.
+    pub(crate) image: String,
     pub(crate) state: State,
     config: Config,
     network_settings: NetworkSettings,

@@ -24,7 +24,7 @@ const SAME_TIME: Duration = Duration::from_millis(250);
 #[derive(Clone, Default)]
 pub(crate) struct Ready {
     /// The image's id, if its name may stand for another image or for none.
-    id: Option<String>,
+    pub(crate) id: Option<String>,
     /// Why the pull failed, if the task runs an image that the cluster already had.
     pub(crate) pull_error: Option<String>,
 }

@@ -79,7 +79,7 @@ impl Runner {
             }
             Step::Start => {
                 self.report(TaskState::Starting);
-                let result = self.start(&assignment, &container.id).await;
+                let result = self.start(&assignment, &container).await;
                 self.end_on_error(TaskState::Failed, result)?;
             }
             Step::Stop => self.stop(&assignment, &container).await?,
@@ -133,7 +133,8 @@ impl Runner {
             data::fetch_files(agent, &settings).await?;
             let networks = network::wait_for(agent, assignment).await?;
             volumes::admit(agent, assignment, Moment::Create).await?;
-            volumes::require_former_data(agent, assignment).await?;
+            let reference = image.id.as_ref().unwrap_or(&assignment.container.image);
+            volumes::require_former_data(agent, assignment, reference).await?;
             // The container of a task that was replaced could create a volume that has left this machine.
             if volumes::has_named(assignment) && !self.is_current(assignment).await {
                 return Ok(None);
@@ -161,8 +162,9 @@ impl Runner {
         }
     }
 
-    async fn start(&self, assignment: &Assignment, container: &str) -> Result<()> {
+    async fn start(&self, assignment: &Assignment, container: &Container) -> Result<()> {
         let agent = &self.agent;
+        let Container { id: container, image, .. } = container;
         let prepare = async {
             while self.has_stopping_predecessor(assignment).await? {
                 sleep(RETRY).await;
@@ -173,7 +175,7 @@ impl Runner {
                 files.push(self.fetch(file).await?);
             }
             let records = volumes::admit(agent, assignment, Moment::Start).await?;
-            let turn = volumes::require_sole_writer(agent, assignment, &records).await?;
+            let turn = volumes::require_sole_writer(agent, assignment, image, &records).await?;
             let permit = (turn, agent.starts.acquire().await);
             // A machine that was cut off must not start a task that was replaced.
             Ok(self.is_current(assignment).await.then_some((files, permit)))

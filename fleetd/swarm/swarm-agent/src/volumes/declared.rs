@@ -20,12 +20,12 @@ use crate::Agent;
 use crate::engine::{Result, found, invalid};
 
 /// Fails if a task would get an empty volume where its service had its data.
-pub(crate) async fn require_former_data(agent: &Agent, task: &Assignment) -> Result<()> {
+pub(crate) async fn require_former_data(agent: &Agent, task: &Assignment, image: &str) -> Result<()> {
     let records = agent.volumes.records.borrow().clone();
     if vacated(&records, task).next().is_none() {
         return Ok(());
     }
-    let objection = objection_to_paths(&records, task, &declared(agent, task).await?);
+    let objection = objection_to_paths(&records, task, &declared(agent, image).await?);
     objection.map_or(Ok(()), |objection| Err(invalid(objection)))
 }
 
@@ -34,12 +34,13 @@ pub(crate) async fn require_former_data(agent: &Agent, task: &Assignment) -> Res
 pub(crate) async fn require_sole_writer<'a>(
     agent: &'a Agent,
     task: &Assignment,
+    image: &str,
     records: &Records,
 ) -> Result<Option<MutexGuard<'a, ()>>> {
     if records.is_empty() {
         return Ok(None);
     }
-    let declared = declared(agent, task).await?;
+    let declared = declared(agent, image).await?;
     let mounts = Vec::from_iter(exclusive_mounts(records, &agent.config.machine, task, &declared));
     if mounts.is_empty() {
         return Ok(None);
@@ -63,8 +64,8 @@ pub(crate) async fn require_sole_writer<'a>(
     Ok(Some(turn))
 }
 
-async fn declared(agent: &Agent, task: &Assignment) -> Result<BTreeSet<String>> {
-    let request = Request::get(format!("/images/{}/json", task.container.image));
+async fn declared(agent: &Agent, image: &str) -> Result<BTreeSet<String>> {
+    let request = Request::get(format!("/images/{image}/json"));
     let image: Value = found(agent.engine.client.json(&request).await)?.unwrap_or_default();
     Ok(image["Config"]["Volumes"].as_object().into_iter().flatten().map(|(path, _)| path.clone()).collect())
 }
