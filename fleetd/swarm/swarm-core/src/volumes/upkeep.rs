@@ -358,8 +358,12 @@ fn is_abandoned(state: &State, records: &Records<'_>, volume: &Volume) -> bool {
 
 /// Whether the record describes no data that anything could use.
 fn is_pointless(state: &State, records: &Records<'_>, volume: &Volume) -> bool {
-    if is_transferring(volume) || claims::entry(records, volume).is_some() {
+    if is_transferring(volume) {
         return false;
+    }
+    if claims::entry(records, volume).is_some() {
+        // The directory was never seen, so Kubernetes creates it on the next node of that name.
+        return volume.origin == Origin::New && !state.nodes.contains_key(&volume.machine);
     }
     let is_deleted_claim = volume.persistent_volume().is_some();
     if !state.nodes.contains_key(&volume.machine) {

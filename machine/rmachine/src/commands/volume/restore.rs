@@ -22,7 +22,8 @@ pub(super) struct Restore {
     /// up to this age, such as 36h [default: now]
     #[arg(long, value_name = "TIME", value_parser = |text: &str| select::parse_time(text, now()))]
     at: Option<Timestamp>,
-    /// Restore into a new volume of this name, and leave the original alone
+    /// Restore into a new volume of this name, or into the claim NAMESPACE/NAME,
+    /// and leave the original alone
     #[arg(long = "as", value_name = "NAME", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     new_name: Option<String>,
     /// Machine to restore on [default: the volume's own, if it still exists]

@@ -200,6 +200,9 @@ fn everything_is_lost(cloud: &Cloud) {
     service_reads(cloud, "rmachine", "last");
     assert_eq!(read(cloud, "rmachine", "shop_uploads"), "photo");
     assert_eq!(read(cloud, "rmachine", "shop_thumbs"), "young");
+    // No service has started before its volume was back, so the restore has replaced no directory.
+    let replaced = "for name in a c; do rmachine ssh $name sudo find /var/lib/docker/volumes | grep set-aside/ || true; done";
+    assert_eq!(cloud.ok(replaced), "");
     assert_eq!(cloud.ok("rmachine kvctl get greeting --print-value-only"), "hello");
 
     write(cloud, "shop_pgdata", "newer");
