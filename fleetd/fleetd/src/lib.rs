@@ -34,6 +34,7 @@ mod sign_off;
 mod signer;
 mod swarm;
 mod units;
+mod upgrade;
 mod view;
 
 use std::ffi::OsString;

@@ -16,7 +16,7 @@ use crate::faults::{self, Faults};
 use crate::metrics::Metrics;
 use crate::neighbours::Neighbours;
 use crate::units::Units;
-use crate::{member, revoked, scheduler, swarm};
+use crate::{member, revoked, scheduler, swarm, upgrade};
 
 const TRIM_INTERVAL: Duration = Duration::from_secs(5);
 const RETRY_DELAY: Duration = Duration::from_millis(500);
@@ -61,7 +61,11 @@ impl Session {
             session.tasks.spawn(crate::access::keep(session.api.clone()));
         }
         session.spawn(session.api.clone().run_rollouts());
+        if swarm::hosted::is_main(config) {
+            session.spawn(upgrade::follow(session.api.clone()));
+        }
         if !config.disable_engine {
+            session.spawn(upgrade::lead(session.api.clone()));
             session.tasks.spawn(trim_heap());
             session.spawn(session.api.clone().run_autoscaler());
             session.start_scheduler(config, metrics);

@@ -111,7 +111,7 @@ pub const ROWS: &[Row] = &[
              /dashboard/api/rows /dashboard/api/alive
              units units/* state state/* machines discovery why/* previous/* rollouts/* journal/* status/*
              metrics/history autoscale autoscale/* health addresses tasks/* volumes events updates updates/health/*
-             join/members backups access/removed/*").and_workers(),
+             updates/upgrade join/members backups access/removed/*").and_workers(),
     row(Api::Fleet, Read, "renew their own credential", "GET access/kubernetes POST access/renew"),
     row(Api::Fleet, Read, "Kubernetes, which then decides by the role",
         "GET /kubernetes/**
@@ -135,10 +135,14 @@ pub const ROWS: &[Row] = &[
     row(Api::Fleet, Admin, "move, restore and forget volumes",
         "POST volumes/*/move volumes/*/restore
          DELETE volumes/* volumes/*/transfer"),
-    row(Api::Fleet, Admin, "take the lock for restarts; reject a release; report to the audit log; forward a join request",
+    row(Api::Fleet, Admin, "begin, continue and cancel an upgrade",
+        "POST updates/upgrade/continue
+         PUT updates/upgrade
+         DELETE updates/upgrade"),
+    row(Api::Fleet, Admin, "take the lock for restarts; reject a release; report on an upgrade; report to the audit log; forward a join request",
         "GET join/authority
          POST updates/v1/pre-reboot updates/v1/steady-state access/audit join
-         PUT updates/rejected/*").and_workers(),
+         PUT updates/rejected/* updates/upgrade/report/*").and_workers(),
     no_user(Api::Fleet, "register, renew the certificate and leave as a machine; get the images of its own tasks",
         "GET /swarm-node/ready /swarm-node/cluster-images
          POST join/renew /swarm-node/register /swarm-node/images /swarm-node/leave").and_workers(),

@@ -19,6 +19,8 @@ pub(crate) enum Error {
     Held(String),
     #[error("`{0}` does not hold the restart lock")]
     NotHeld(String),
+    #[error("another upgrade is running")]
+    Upgrading,
     #[error("restarts are paused: the lock has no slots")]
     Paused,
     #[error("another client changed the restart lock; try again")]
@@ -50,6 +52,7 @@ impl Error {
             Self::NotFound | Self::NotHeld(_) => (StatusCode::NOT_FOUND, "not_found"),
             Self::Forbidden => (StatusCode::FORBIDDEN, "forbidden"),
             Self::Held(_) | Self::Paused | Self::Contended => (StatusCode::LOCKED, "lock_held"),
+            Self::Upgrading => (StatusCode::LOCKED, "upgrading"),
             Self::Quorum { .. } => (StatusCode::LOCKED, "quorum_at_risk"),
             Self::Draining(_) => (StatusCode::LOCKED, "draining"),
             Self::Resuming(_) => (StatusCode::LOCKED, "resuming"),

@@ -14,6 +14,7 @@
 //! | `PREFIX/update/restarts` | what is known of each holder |
 //! | `PREFIX/update/status/MACHINE` | [`hostos_api::update::Status`] |
 //! | `PREFIX/update/rejected/DIGEST` | [`hostos_api::update::Rejection`] |
+//! | `PREFIX/update/upgrade` | [`upgrade::Upgrade`], the operation that `rmachine upgrade` stores |
 //!
 //! The server does the draining and the quorum check, so the machines and `rmachine upgrade` can be plain FleetLock
 //! clients.
@@ -26,6 +27,7 @@ mod restart;
 mod routes;
 mod stored;
 mod swarm;
+pub mod upgrade;
 
 use fleet_registry::{Key, Registry, RegistryError};
 

@@ -79,7 +79,16 @@ impl Coordinator<'_> {
                     .put(self.key(&format!("rejected/{}", rejection.release.digest)), json(&rejection))
                     .await?;
             }
-            ("DELETE", _) if request.machine.is_some() => return Err(Error::Forbidden),
+            ("GET", ("upgrade", "")) => return Ok(json(&self.upgrade().await?.value)),
+            ("PUT", ("upgrade", report)) if !report.is_empty() => {
+                let id = report.strip_prefix("report/").ok_or(Error::NotFound)?;
+                request.authorize(id)?;
+                self.record_report(id, &request.decode()?).await?;
+            }
+            ("DELETE", _) | (_, ("upgrade", _)) if request.machine.is_some() => return Err(Error::Forbidden),
+            ("PUT", ("upgrade", "")) => self.begin_upgrade(&request.decode()?).await?,
+            ("POST", ("upgrade", "continue")) => self.continue_upgrade().await?,
+            ("DELETE", ("upgrade", "")) => self.cancel_upgrade().await?,
             ("DELETE", ("rejected", _)) => drop(store.delete(key).await?),
             ("DELETE", ("lock", holder)) => self.unlock(holder).await?,
             _ => return Err(Error::NotFound),
@@ -100,7 +109,7 @@ impl Coordinator<'_> {
         })
     }
 
-    async fn health(&self, id: &str) -> Result<(), Error> {
+    pub(crate) async fn health(&self, id: &str) -> Result<(), Error> {
         let machine = self.registry.snapshot().await?.machines.remove(id);
         let machine = machine.ok_or(Error::Unhealthy("the machine is not registered with the fleet"))?;
         quorum::check_member(self.registry.client(), &machine.public_ip).await

@@ -9,7 +9,7 @@ use crate::error::Error;
 /// A value with the revision at which it was read.
 pub(crate) struct Stored<T> {
     key: String,
-    revision: i64,
+    pub(crate) revision: i64,
     pub(crate) value: T,
 }
 

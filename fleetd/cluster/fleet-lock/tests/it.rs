@@ -1,5 +1,8 @@
 //! Tests the restart lock against a real etcd. The tests simulate the scheduler and the agents by writing their keys.
 
+use std::time::Duration;
+
+use fleet_lock::upgrade::{Action, Event, Outcome, Report, Step, Timer, Upgrade};
 use fleet_lock::{Coordinator, Request, Slots};
 use fleet_registry::Registry;
 use fleet_testbed::Etcd;
@@ -240,6 +243,47 @@ async fn a_clock_that_is_set_back_lengthens_no_wait() {
         cluster.now = now;
         assert_eq!(cluster.unlock("a").await, expected);
     }
+}
+
+#[tokio::test]
+async fn a_stored_upgrade_holds_the_lock_for_a_machine_which_can_only_report() {
+    let Some(mut cluster) = Cluster::start() else { return };
+    cluster.populate().await;
+    let upgrade = |id: &str| {
+        let step = Step::new("b".into(), "beta".into(), Action::Restart, true, 600);
+        json!(Upgrade::new(id.into(), vec![step])).to_string()
+    };
+    let advance = async |cluster: &Cluster| {
+        let coordinator = Coordinator::new(&cluster.registry, 0);
+        for _ in 0..3 {
+            coordinator.advance_upgrade(&mut Timer::default(), Duration::ZERO).await.unwrap();
+        }
+    };
+    for (id, expected) in [("", "400 decode_error"), ("1", "200"), ("1", "200"), ("2", "423 upgrading")] {
+        assert_eq!(cluster.call(Method::PUT, "upgrade", &upgrade(id)).await, expected);
+    }
+    advance(&cluster).await;
+    assert_eq!(cluster.draining().await, ["b"]);
+    assert_eq!(cluster.lock("x").await, "423 lock_held");
+
+    cluster.caller = Some("b");
+    let report = json!(Report::new("1".into(), Event::Ended(Outcome::Upgraded("done".into())))).to_string();
+    for (method, path) in [
+        (Method::PUT, "upgrade"),
+        (Method::DELETE, "upgrade"),
+        (Method::POST, "upgrade/continue"),
+        (Method::PUT, "upgrade/report/a"),
+    ] {
+        assert_eq!(cluster.call(method, path, &report).await, "403 forbidden");
+    }
+    assert_eq!(cluster.call(Method::PUT, "upgrade/report/b", &report).await, "200");
+    cluster.caller = None;
+    advance(&cluster).await;
+    assert!(cluster.draining().await.is_empty());
+    assert_eq!(
+        [cluster.lock("x").await, cluster.call(Method::PUT, "upgrade", &upgrade("2")).await],
+        ["200"; 2]
+    );
 }
 
 #[tokio::test]

@@ -4,8 +4,9 @@ use std::time::UNIX_EPOCH;
 
 use bytes::Bytes;
 use fleet_join::CertificateRole;
+use fleet_lock::upgrade::{self, Report, Upgrade};
 use fleet_lock::{Coordinator, PROTOCOL_HEADER, Slots};
-use http::{HeaderValue, Method, Request};
+use http::{HeaderMap, HeaderValue, Method, Request};
 use http_body_util::{BodyExt as _, Full};
 use hyper::body::Incoming;
 
@@ -15,6 +16,8 @@ use super::reply::{Reply, with_body};
 use super::{Api, Role};
 
 const LONGEST_BODY: usize = 16 * 1024;
+/// The limit for an upgrade, which has a step of about 300 bytes for each machine.
+const LONGEST_UPGRADE: usize = 1024 * 1024;
 
 impl Api {
     pub(super) async fn updates(
@@ -37,16 +40,52 @@ impl Api {
             Role::Known(CertificateRole::Machine { id, .. }) => Some(id.as_str()),
             _ => None,
         };
-        let body = body_of(request, LONGEST_BODY).await?;
+        let limit = if path == "upgrade" { LONGEST_UPGRADE } else { LONGEST_BODY };
+        let body = body_of(request, limit).await?;
         let request = fleet_lock::Request { method: &method, path, headers: &headers, body: &body, machine };
-        let now = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
-        let mut coordinator = Coordinator::new(&self.registry, now);
-        if method == Method::POST
-            && let Some(node) = self.node()
-        {
-            coordinator = coordinator.with_swarm(node.control.read(|state| Ok(Slots::of(state))).await.ok());
-        }
+        let coordinator =
+            if method == Method::POST { self.coordinator().await } else { self.without_swarm() };
         let (status, answer) = coordinator.answer(request).await;
         Ok(with_body(status, "application/json", Full::new(Bytes::from(answer)).boxed()))
+    }
+
+    /// Returns a coordinator that can take and release the restart lock.
+    pub(crate) async fn coordinator(&self) -> Coordinator<'_> {
+        let Some(node) = self.node() else { return self.without_swarm() };
+        self.without_swarm().with_swarm(node.control.read(|state| Ok(Slots::of(state))).await.ok())
+    }
+
+    fn without_swarm(&self) -> Coordinator<'_> {
+        Coordinator::new(&self.registry, UNIX_EPOCH.elapsed().unwrap_or_default().as_secs())
+    }
+
+    /// Reads the stored upgrade.
+    pub(crate) async fn stored_upgrade(&self) -> anyhow::Result<Option<Upgrade>> {
+        let Some(stored) = self.registry.client().get(upgrade::key(&self.registry)).await? else {
+            return Ok(None);
+        };
+        Ok(serde_json::from_slice(&stored.value)?)
+    }
+
+    /// Records this machine's progress in the stored upgrade, through a manager if this machine is a worker.
+    pub(crate) async fn report_upgrade(&self, machine: &str, report: &Report) -> anyhow::Result<()> {
+        let path = format!("upgrade/report/{machine}");
+        let body = serde_json::to_vec(report)?;
+        let status = if self.signer().is_worker() {
+            let passed =
+                self.pass_to_signer(&Method::PUT, &format!("/fleet/v1/updates/{path}"), body.into()).await;
+            passed.unwrap_or_else(ApiError::into_reply).status()
+        } else {
+            let request = fleet_lock::Request {
+                method: &Method::PUT,
+                path: &path,
+                headers: &HeaderMap::new(),
+                body: &body,
+                machine: Some(machine),
+            };
+            self.without_swarm().answer(request).await.0
+        };
+        anyhow::ensure!(status.is_success(), "the report was answered with {status}");
+        Ok(())
     }
 }

@@ -81,6 +81,8 @@ pub(super) const TABLE: &[(&str, Rule)] = &[
     (MACHINE_LIST, Rule::Present),
     (MACHINE_OPTIONS, Rule::Present),
     (UNFINISHED, Rule::Present),
+    // An upgrade that ran during the backup must not begin again.
+    ("/_coreos.com/fleet/update/upgrade", Rule::Present),
     (ORIGIN, Rule::Present),
 ];
 
