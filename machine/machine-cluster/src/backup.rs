@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::time::Duration;
 
-use kv_client::{Client, Config};
+use kv_client::Client;
 use machine_control::context::Context;
 use machine_control::failure::Failure;
 use machine_control::machine::Machine;
@@ -12,7 +12,7 @@ use machine_core::ports::KV_PORT;
 use machine_types::MachineName;
 
 use crate::cluster::endpoint;
-use crate::kv;
+use crate::{connection, kv};
 
 const CALL_TIMEOUT: Duration = Duration::from_secs(20);
 
@@ -42,7 +42,6 @@ pub(crate) fn with_client<T>(
 pub(crate) fn client(context: &Context, cluster: &MachineName, machine: &Machine) -> Result<Client, Failure> {
     let unreached = format!("machine `{}` has no kv that is reached", machine.record.name);
     let at = endpoint(machine, KV_PORT).ok_or_else(|| Failure::new(unreached.clone()))?;
-    let config = Config::new([format!("https://{at}")]).with_tls(kv::tls(&context.store.cluster(cluster))?);
-    let config = Config { connect_timeout: CALL_TIMEOUT, request_timeout: CALL_TIMEOUT, ..config };
-    Client::new(config).map_err(|error| Failure::because(unreached, &error))
+    let tls = kv::tls(&context.store.cluster(cluster))?;
+    connection::client_at(&at, tls, CALL_TIMEOUT).map_err(|error| Failure::because(unreached, &error))
 }

@@ -12,7 +12,7 @@ use http::Method;
 use kv_client::fetch::fetch;
 use kv_client::{Client, Config, Tls};
 use machine_control::context::Context;
-use machine_control::failure::{Failure, chain};
+use machine_control::failure::{Failure, FailureKind, chain};
 use machine_control::{engine, tasks};
 use machine_core::ports::KV_PORT;
 use machine_types::MachineName;
@@ -21,7 +21,7 @@ use serde_json::Value;
 use swarm_node::restore::keys::MACHINE_LIST;
 use tokio::runtime::Runtime;
 
-use crate::{cluster, kv};
+use crate::{cluster, kv, members};
 
 /// The timeout for callers that cannot do without the store.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(10);
@@ -52,7 +52,12 @@ pub(crate) enum ConnectError {
 
 impl From<ConnectError> for Failure {
     fn from(error: ConnectError) -> Self {
-        Self::new(error.to_string())
+        let is_silent = matches!(error, ConnectError::NoAnswer(_));
+        Self::new(error.to_string()).with_kind(if is_silent {
+            FailureKind::Unreachable
+        } else {
+            FailureKind::Other
+        })
     }
 }
 
@@ -89,7 +94,11 @@ impl Connection {
         E: Into<Box<dyn std::error::Error>>,
     {
         let result = self.runtime.block_on(work(&self.client));
-        result.map_err(|error| Failure::because("the cluster's store failed", &*error.into()))
+        result.map_err(|error| {
+            let error: Box<dyn std::error::Error> = error.into();
+            let kind = error.downcast_ref().map_or(FailureKind::Other, members::kind_of);
+            Failure::because("the cluster's store failed", &*error).with_kind(kind)
+        })
     }
 }
 
@@ -99,6 +108,12 @@ pub(crate) fn endpoints(context: &Context, name: &MachineName) -> Result<Vec<Str
         .iter()
         .filter_map(|machine| cluster::endpoint(machine, KV_PORT))
         .collect())
+}
+
+/// Creates a client of one member, whether or not that member serves. Call it inside a runtime.
+pub(crate) fn client_at(endpoint: &str, tls: Tls, limit: Duration) -> Result<Client, kv_client::ConfigError> {
+    let config = Config::new([format!("https://{endpoint}")]).with_tls(tls);
+    Client::new(Config { connect_timeout: limit, request_timeout: limit, ..config })
 }
 
 async fn connect(endpoint: &str, tls: &Tls, limit: Duration) -> Result<(Client, u64), ConnectError> {
@@ -115,9 +130,8 @@ async fn connect(endpoint: &str, tls: &Tls, limit: Duration) -> Result<(Client, 
     if kv::id(&status["leader"]) == 0 || status["isLearner"] == true {
         return Err(ConnectError::NoLeader);
     }
-    let config = Config::new([format!("https://{endpoint}")]).with_tls(tls.clone());
-    let client = Client::new(Config { connect_timeout: limit, request_timeout: limit, ..config });
-    let client = client.map_err(|error| ConnectError::NoAnswer(chain(&error)))?;
+    let client =
+        client_at(endpoint, tls.clone(), limit).map_err(|error| ConnectError::NoAnswer(chain(&error)))?;
     // A member that was just removed still names its leader, but cannot serve a read. Such a member is only held back,
     // so that any other wins: the caller's own request reports what is wrong if there is no other.
     let deadline = tokio::time::Instant::now() + HEAD_START;

@@ -13,27 +13,26 @@ use http::Method;
 use kv_client::Tls;
 use kv_client::fetch::fetch;
 use machine_control::context::Context;
-use machine_control::failure::{Failure, chain};
+use machine_control::failure::{Failure, FailureKind, chain};
 use machine_control::{machine, tasks};
 use machine_core::ports::{FLEET_PORT, KV_PORT};
 use machine_types::MachineName;
 use scaled_timeout::scaled;
 use serde_json::{Value, json};
 use tokio::runtime::Runtime;
-use tokio::task::JoinSet;
 use uuid::Uuid;
 
 use crate::cluster::{endpoint, machines};
 use crate::keys;
+use crate::members::{self, RequestError};
 
 /// The timeout of one request to one member. A machine that is down may accept the connection and never respond.
-const READ_TIMEOUT: Duration = Duration::from_secs(4);
+pub(crate) const READ_TIMEOUT: Duration = Duration::from_secs(4);
 /// The timeout of a change, which completes only when a majority has it. Retrying too soon would submit a second
 /// change.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(20);
-/// The delay after which a read is also sent to the next fleetd, since the first fleetd may be waiting for a store
-/// member that just died.
-const HEDGE_DELAY: Duration = Duration::from_millis(300);
+/// How long a refusal is repeated. A new user or role takes a moment to reach every member.
+const REFUSAL_GRACE: Duration = Duration::from_secs(15);
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 const LONGEST_RETRY_DELAY: Duration = Duration::from_secs(2);
 
@@ -386,64 +385,35 @@ impl Kv {
         token.ok_or_else(|| Failure::new("the fleet gave no invitation"))
     }
 
-    fn call_fleet(&self, request: Request) -> Result<Value, RequestError> {
+    pub(crate) fn call_fleet(&self, request: Request) -> Result<Value, RequestError> {
         let limit = if request.method == Method::GET { READ_TIMEOUT } else { CHANGE_TIMEOUT };
         self.call_fleet_within(request, limit)
     }
 
     /// Sends a request to each fleetd until one answers. `limit` is the time that each member has for its answer.
     fn call_fleet_within(&self, request: Request, limit: Duration) -> Result<Value, RequestError> {
-        let Request { method, target: path, body, .. } = request;
-        let body = Some(String::from_utf8_lossy(&body).into_owned());
-        let mut last = RequestError::NoFleet { cluster: self.name.clone() };
-        // A 403 is kept separately, because it explains more than another member's failure to answer.
-        let mut forbidden = None;
-        let mut untried = self.machines.iter().filter_map(|(_, _, fleet)| fleet.as_deref());
-        let limit = scaled(limit);
-        // A read is hedged, but a change goes to the next member only after the previous request has ended.
-        let delay = if method == Method::GET { scaled(HEDGE_DELAY) } else { limit * 2 };
-        self.runtime.block_on(async {
-            let mut pending = JoinSet::new();
-            loop {
-                if let Some(at) = untried.next() {
-                    let url = format!("https://{at}{path}");
-                    let method = method.clone();
-                    let body = body.clone();
-                    let tls = self.tls.clone();
-                    pending.spawn(async move { (fetch(method, &url, body, Some(&tls), limit).await, url) });
-                }
-                let Ok(joined) = tokio::time::timeout(delay, pending.join_next()).await else { continue };
-                let Some(Ok((response, url))) = joined else { return Err(forbidden.unwrap_or(last)) };
-                match response {
-                    Ok((200, _, text)) => {
-                        return serde_json::from_str(&text)
-                            .map_err(|source| RequestError::NoJson { url, source });
-                    }
-                    Ok((204, ..)) => return Ok(Value::Null),
-                    Ok((422, _, text)) => {
-                        let answer: Value = serde_json::from_str(&text).unwrap_or_default();
-                        let message = answer["error"]["message"].as_str().unwrap_or(&text);
-                        return Err(RequestError::Refused(message.to_owned()));
-                    }
-                    Ok((403, _, text)) => forbidden = Some(RequestError::answered(url, 403, &text)),
-                    // The fleetd of an older image may answer an unknown request with 405.
-                    Ok((404 | 405, ..)) => return Err(RequestError::Unknown { path: path.clone() }),
-                    Ok((status, _, text)) => last = RequestError::answered(url, status, &text),
-                    Err(error) => last = error.into(),
-                }
-            }
-        })
+        let endpoints: Vec<String> = self.fleet_endpoints().map(|(_, at)| at.to_owned()).collect();
+        self.call_fleet_at(&endpoints, request, limit)
+    }
+
+    pub(crate) fn call_fleet_at(
+        &self,
+        endpoints: &[String],
+        request: Request,
+        limit: Duration,
+    ) -> Result<Value, RequestError> {
+        self.runtime.block_on(members::call_fleet(self.name.as_str(), endpoints, &self.tls, request, limit))
     }
 
     /// Sends a request to one member after another, until a member answers. If a voter rejects the request, no further
     /// member is tried, since all of them would reject it too.
     fn any(&self, path: &str, request: &Value) -> Result<Value, RequestError> {
-        let mut last = RequestError::NoneRuns { cluster: self.name.clone() };
+        let mut last = RequestError::NoneRuns { cluster: self.name.to_string() };
         for (_, at) in self.endpoints() {
             match self.call(at, path, request) {
                 Ok(answer) => return Ok(answer),
-                Err(RequestError::Refused(reason)) if !reason.contains(LEARNER_REFUSAL) => {
-                    return Err(RequestError::Refused(reason));
+                Err(RequestError::NotNow(reason)) if !reason.contains(LEARNER_REFUSAL) => {
+                    return Err(RequestError::NotNow(reason));
                 }
                 Err(error) => last = error,
             }
@@ -461,66 +431,15 @@ impl Kv {
         match status {
             200 => Ok(answer),
             400 | 404 | 409 | 429 => {
-                Err(RequestError::Refused(answer["message"].as_str().unwrap_or(&text).trim().to_owned()))
+                Err(RequestError::NotNow(answer["message"].as_str().unwrap_or(&text).trim().to_owned()))
             }
             _ => Err(RequestError::answered(url, status, &text)),
         }
     }
 }
 
-/// Why a request to the members failed.
-#[derive(Debug, thiserror::Error)]
-enum RequestError {
-    /// A member rejected the request.
-    #[error("{0}")]
-    Refused(String),
-    /// The requested resource does not exist.
-    #[error("the fleet does not know {path}")]
-    Unknown { path: String },
-    #[error("{url} answered {status}: {body}")]
-    Answered { url: String, status: u16, body: String },
-    #[error("{url} gave no JSON")]
-    NoJson {
-        url: String,
-        #[source]
-        source: serde_json::Error,
-    },
-    #[error(transparent)]
-    Unreached(Box<kv_client::fetch::FetchError>),
-    #[error("no machine of cluster `{cluster}` runs")]
-    NoneRuns { cluster: MachineName },
-    #[error("cluster `{cluster}` has no machine whose fleetd is reached")]
-    NoFleet { cluster: MachineName },
-}
-
-impl RequestError {
-    fn answered(url: String, status: u16, text: &str) -> Self {
-        let answer: Value = serde_json::from_str(text).unwrap_or_default();
-        if let (403, Some(reason)) = (status, answer["error"]["message"].as_str()) {
-            return Self::Refused(reason.to_owned());
-        }
-        Self::Answered { url, status, body: text.trim().to_owned() }
-    }
-}
-
-impl From<kv_client::fetch::FetchError> for RequestError {
-    fn from(error: kv_client::fetch::FetchError) -> Self {
-        Self::Unreached(Box::new(error))
-    }
-}
-
-impl From<RequestError> for Failure {
-    fn from(error: RequestError) -> Self {
-        let failure = Self::new(chain(&error));
-        match error {
-            RequestError::NoneRuns { .. } => failure.hint("start its machines with `rmachine start`"),
-            other => failure.with_source(other),
-        }
-    }
-}
-
 /// Retries `attempt` until it succeeds, the user presses Ctrl-C, or `limit` ([scaled] by `--timeout`) expires. On
-/// expiry, returns the last error.
+/// expiry, returns the last error. A request that the members keep refusing ends after a few seconds.
 pub fn eventually<T>(
     context: &Context,
     limit: Duration,
@@ -538,16 +457,37 @@ pub fn eventually<T>(
 /// Retries as [`eventually`] does, but ignores Ctrl-C, which must not interrupt a clean-up.
 pub fn retry<T>(limit: Duration, mut attempt: impl FnMut() -> Result<T, Failure>) -> Result<T, Failure> {
     let start = Instant::now();
+    let mut attempts = Attempts::new(scaled(limit), scaled(REFUSAL_GRACE));
     loop {
         let began = Instant::now();
         match attempt() {
             Ok(value) => return Ok(value),
-            Err(failure) if start.elapsed() >= scaled(limit) => return Err(failure),
+            Err(failure) if !attempts.go_on(failure.kind(), start.elapsed()) => return Err(failure),
             Err(failure) => tracing::debug!(failure.message, "trying again"),
         }
         // Each attempt costs a slow machine a handshake. Pause for as long as the attempt took, to leave the machine
         // time for the work that we are waiting for.
         std::thread::sleep(began.elapsed().clamp(RETRY_DELAY, LONGEST_RETRY_DELAY));
+    }
+}
+
+/// Decides for how long a request is repeated.
+struct Attempts {
+    limit: Duration,
+    refusal_grace: Duration,
+    /// The time since which every attempt was refused.
+    refused_since: Option<Duration>,
+}
+
+impl Attempts {
+    fn new(limit: Duration, refusal_grace: Duration) -> Self {
+        Self { limit, refusal_grace, refused_since: None }
+    }
+
+    /// Returns whether another attempt follows a failure of this kind, at the time `now` after the first attempt.
+    fn go_on(&mut self, kind: FailureKind, now: Duration) -> bool {
+        self.refused_since = (kind == FailureKind::Refused).then(|| self.refused_since.unwrap_or(now));
+        now < self.limit && self.refused_since.is_none_or(|since| now < since + self.refusal_grace)
     }
 }
 
@@ -577,15 +517,14 @@ pub(crate) fn id(value: &Value) -> u64 {
 }
 
 #[test]
-fn an_untrusted_ca_is_recognised_by_the_type_of_the_error() {
-    use machine_control::failure::FailureKind;
-    use tokio_rustls::rustls::{CertificateError, Error};
-
-    let kind_of = |source: std::io::Error| {
-        let error = kv_client::fetch::FetchError::Connect { url: "https://member".into(), source };
-        Failure::from(RequestError::from(error)).within("no status").kind()
-    };
-    let untrusted = Error::InvalidCertificate(CertificateError::UnknownIssuer);
-    assert_eq!(kind_of(std::io::Error::other(untrusted)), FailureKind::UnknownIssuer);
-    assert_eq!(kind_of(std::io::Error::other("UnknownIssuer")), FailureKind::Other);
+fn only_a_refusal_ends_the_attempts_before_their_limit() {
+    let limit = REFUSAL_GRACE * 40;
+    for kind in [FailureKind::Unreachable, FailureKind::Slow, FailureKind::Other, FailureKind::Refused] {
+        let mut attempts = Attempts::new(limit, REFUSAL_GRACE);
+        assert!(attempts.go_on(kind, REFUSAL_GRACE * 2));
+        assert_eq!(attempts.go_on(kind, REFUSAL_GRACE * 3), kind != FailureKind::Refused);
+        assert!(attempts.go_on(FailureKind::Other, REFUSAL_GRACE * 4));
+        assert!(attempts.go_on(kind, REFUSAL_GRACE * 5));
+        assert!(!attempts.go_on(kind, limit));
+    }
 }

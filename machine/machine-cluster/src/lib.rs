@@ -3,7 +3,7 @@
 //!
 //! | subject | modules |
 //! | --- | --- |
-//! | the record, and a client of the members | [`cluster`], [`kv`] |
+//! | the record, and a client of the members | [`cluster`], [`kv`], `members` |
 //! | adding machines | [`plan`], [`member`], [`join`], [`joined`], [`discovery`] |
 //! | removing machines | [`membership`], [`leave`] |
 //! | taking a machine out of service | [`restart_lock`], `drain` |
@@ -43,6 +43,7 @@ pub mod leave;
 pub mod liveness;
 pub mod load;
 pub mod member;
+mod members;
 pub mod membership;
 pub mod moved;
 mod pages;

@@ -6,22 +6,24 @@
 
 use std::time::Duration;
 
+use fleet_client::Request;
 use hostos_api::update::{
-    BASE_PATH, DEFAULT_GROUP, ErrorBody, LockClient, LockRequest, Overview, PRE_REBOOT, PROTOCOL_HEADER,
-    Rejection, ReleaseId, STEADY_STATE,
+    BASE_PATH, DEFAULT_GROUP, LockClient, LockRequest, Overview, PRE_REBOOT, Rejection, ReleaseId,
+    STEADY_STATE,
 };
-use http::{HeaderValue, Method, Request};
+use http::Method;
 use kv_client::Tls;
 use machine_control::context::Context;
-use machine_control::failure::{Failure, chain};
+use machine_control::failure::Failure;
 use machine_control::machine::Machine;
 use machine_control::progress::Printer;
 use machine_control::tasks::runtime;
 use machine_core::ports::FLEET_PORT;
-use scaled_timeout::scaled;
 use serde::Serialize;
+use serde_json::Value;
 
 use crate::drain::wait;
+use crate::members::{self, RequestError};
 use crate::{cluster, joined, kv};
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
@@ -36,6 +38,7 @@ const FLEET_TIMEOUT: Duration = Duration::from_secs(60);
 pub struct RestartLock {
     /// The machine's id in the fleet.
     id: String,
+    cluster: String,
     endpoints: Vec<String>,
     tls: Option<Tls>,
 }
@@ -52,6 +55,7 @@ impl RestartLock {
         machines.sort_by_key(|machine| machine.record.name == *name);
         Ok(Self {
             id: id.unwrap_or_else(|| machine.record.id.simple().to_string()),
+            cluster: cluster.to_string(),
             endpoints: endpoints(&machines),
             tls: Some(kv::tls(&context.store.cluster(cluster))?),
         })
@@ -137,7 +141,7 @@ impl RestartLock {
     }
 
     pub(crate) fn overview(&self) -> Result<Overview, Failure> {
-        Ok(serde_json::from_str(&self.call(&Method::GET, "", &())?).unwrap_or_default())
+        Ok(serde_json::from_value(self.call(&Method::GET, "", &())?).unwrap_or_default())
     }
 
     /// Sends a request of the FleetLock protocol.
@@ -146,40 +150,14 @@ impl RestartLock {
         self.call(&Method::POST, path, &LockRequest { client_params }).map(drop)
     }
 
-    fn call(&self, method: &Method, path: &str, body: &impl Serialize) -> Result<String, Failure> {
-        let runtime = runtime()?;
-        let mut unanswered = None;
-        let mut is_too_old = false;
-        for endpoint in &self.endpoints {
-            let mut request = Request::new(serde_json::to_string(body).expect("requests are plain JSON"));
-            *request.method_mut() = method.clone();
-            request.headers_mut().insert(PROTOCOL_HEADER, HeaderValue::from_static("true"));
-            let url = format!("https://{endpoint}{BASE_PATH}{path}");
-            match runtime.block_on(kv_client::fetch::send(
-                &url,
-                request,
-                self.tls.as_ref(),
-                scaled(REQUEST_TIMEOUT),
-            )) {
-                Ok((200, _, text)) => return Ok(text),
-                Ok((404, ..)) => is_too_old = true,
-                Ok((status, _, text)) => {
-                    let failure = Failure::new(
-                        serde_json::from_str(&text).map_or(text, |error: ErrorBody| error.value),
-                    );
-                    match status {
-                        // A worker forwards a request under its own name, and may not act for another machine.
-                        403 => unanswered = Some(failure.within(&url)),
-                        423 => return Err(failure),
-                        _ => return Err(failure.within(&url)),
-                    }
-                }
-                Err(error) => unanswered = Some(Failure::new(chain(&error))),
-            }
-        }
-        match unanswered {
-            Some(failure) if !is_too_old => Err(failure),
-            _ => Ok(String::new()),
+    fn call(&self, method: &Method, path: &str, body: &impl Serialize) -> Result<Value, Failure> {
+        let Some(tls) = &self.tls else { return Ok(Value::Null) };
+        let body = serde_json::to_string(body).expect("requests are plain JSON");
+        let request = Request::verbatim(method.clone(), &format!("{BASE_PATH}{path}")).with_body(body);
+        let answer = members::call_fleet(&self.cluster, &self.endpoints, tls, request, REQUEST_TIMEOUT);
+        match runtime()?.block_on(answer) {
+            Err(RequestError::Unknown { .. } | RequestError::NoFleet { .. }) => Ok(Value::Null),
+            answer => Ok(answer?),
         }
     }
 }

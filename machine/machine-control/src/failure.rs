@@ -36,6 +36,12 @@ pub enum FailureKind {
     HttpStatus(u16),
     /// A failure that has no category of its own.
     Other,
+    /// A cluster's members have rejected the request or its sender, so that repeating the request does not help.
+    Refused,
+    /// No member of a cluster could be reached.
+    Unreachable,
+    /// No member of a cluster has answered in time. A change may still take effect.
+    Slow,
 }
 
 const MAKE_ROOM: &str = "make room, or keep machines elsewhere with `--storage-path`";
