@@ -6,7 +6,7 @@
 //! | the record, and a client of the members | [`cluster`], [`kv`], `members` |
 //! | adding machines | [`plan`], [`member`], [`join`], [`joined`], [`discovery`] |
 //! | removing machines | [`membership`], [`leave`] |
-//! | taking a machine out of service | [`restart_lock`], `drain` |
+//! | taking a machine out of service | [`restart_lock`], `drain`, [`upgrades`] |
 //! | several workstations | [`roster`], [`turn`], [`unfinished`] |
 //! | state | [`quorum`], [`health`], [`liveness`], [`roles`] |
 //! | certificates | [`keys`], [`authority`], [`applications`], [`hardening`], [`rotation`] |
@@ -61,4 +61,5 @@ pub mod routing;
 pub mod switch;
 pub mod turn;
 pub mod unfinished;
+pub mod upgrades;
 pub mod users;

@@ -159,8 +159,7 @@ pub fn in_turns(
             let led = statuses.into_iter().filter(|(_, status)| status.leader != 0);
             serving.extend(led.map(|(name, _)| (name, quorum.cluster.clone())));
         }
-        let harmless = machines.iter().all(|name| !quorum.stopping_ends_it(std::slice::from_ref(name)));
-        if harmless && quorum.has_majority() && machines.len() > 1 {
+        if can_take_turns(&quorum, &machines) {
             turns.push((Some(quorum.cluster.clone()), quorum.removal_order(&machines)));
             continue;
         }
@@ -181,6 +180,29 @@ pub fn in_turns(
         }
         Ok(())
     })
+}
+
+/// Asks for confirmation where [`in_turns`] would, for machines that their cluster restarts one at a time.
+pub fn confirm_turns(
+    context: &Context,
+    names: &[MachineName],
+    answer: Answer,
+    verb: &str,
+) -> Result<(), Failure> {
+    for (cluster, machines) in by_cluster(context, names)? {
+        let Some(record) = cluster else { continue };
+        let quorum = observe(context, &record)?.quorum;
+        if !can_take_turns(&quorum, &machines) && quorum.stopping_ends_it(&machines) {
+            confirm_loss_of_majority(&quorum, &machines, answer, verb)?;
+        }
+    }
+    Ok(())
+}
+
+/// Returns whether there are several machines, and the store keeps its majority while any one of them is stopped.
+fn can_take_turns(quorum: &Quorum, machines: &[MachineName]) -> bool {
+    let harmless = machines.iter().all(|name| !quorum.stopping_ends_it(std::slice::from_ref(name)));
+    harmless && quorum.has_majority() && machines.len() > 1
 }
 
 /// Asks for confirmation if stopping these machines would cost other machines their majority.

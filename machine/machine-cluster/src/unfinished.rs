@@ -23,6 +23,7 @@ pub(crate) enum Command {
     Recover,
     Restore,
     Rotate,
+    Upgrade,
 }
 
 /// What another workstation must know to finish a command.
@@ -46,13 +47,14 @@ impl Note {
 }
 
 impl Command {
-    const ALL: [Self; 3] = [Self::Recover, Self::Restore, Self::Rotate];
+    const ALL: [Self; 4] = [Self::Recover, Self::Restore, Self::Rotate, Self::Upgrade];
 
     pub(crate) fn key(self) -> String {
         let name = match self {
             Self::Recover => "recover",
             Self::Restore => "restore",
             Self::Rotate => "rotate",
+            Self::Upgrade => "upgrade",
         };
         format!("{UNFINISHED}{name}")
     }
@@ -95,8 +97,39 @@ impl Command {
             Self::Rotate => {
                 format!("some of its old keys may still work: `rmachine cluster rotate {cluster}` continues")
             }
+            Self::Upgrade => format!(
+                "a workstation has not finished an upgrade: `rmachine upgrade {}` with the same flags finishes it, and \
+                 `rmachine upgrade --cancel {cluster}` drops it",
+                note.arguments.replace(char::is_control, " ")
+            ),
         }
     }
+}
+
+/// Notes that this workstation itself upgrades these machines, or with `is_done`, that it no longer does. Other machines
+/// in the note stay there, unless they have left the cluster.
+pub fn note_upgrade(
+    context: &Context,
+    cluster: &MachineName,
+    machines: &[MachineName],
+    is_done: bool,
+) -> Result<(), Failure> {
+    let before = Command::Upgrade.note(context, cluster)?.unwrap_or_default().arguments;
+    let record = crate::cluster::load(context, cluster)?;
+    let is_left = |name: &&MachineName| {
+        if machines.contains(name) { !is_done } else { before.split(' ').any(|it| it == name.as_str()) }
+    };
+    let arguments = Vec::from_iter(record.members.keys().filter(is_left).map(MachineName::as_str)).join(" ");
+    if arguments == before {
+        return Ok(());
+    }
+    let note = (!arguments.is_empty()).then(|| Note { arguments, ..Note::default() });
+    Command::Upgrade.set(context, cluster, note.as_ref())
+}
+
+/// Drops the note of an upgrade that a workstation has not finished.
+pub fn forget_upgrade(context: &Context, cluster: &MachineName) -> Result<(), Failure> {
+    Command::Upgrade.set(context, cluster, None)
 }
 
 /// Describes each unfinished command of a cluster, with the command that finishes it. If no member of `kv`

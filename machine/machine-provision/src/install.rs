@@ -16,6 +16,9 @@ use crate::{Shell, cloud_init, host, our_image, settings};
 pub(crate) const BIN: &str = "/opt/rmachine/bin";
 pub(crate) const UNIT: &str = "rmachine-engine.service";
 pub(crate) const DROP_INS: &str = "/etc/systemd/system/docker.service.d/";
+/// The command that creates a link to `hostbox` for each daemon, in the working directory.
+pub(crate) const LINK_PROGRAMS: &str = "for name in $(./hostbox --list | grep -E '^(engine|kv|kube|fleet)'); \
+     do ln -sf hostbox $name; done && test -e engined";
 /// The maximum number of attempts to provision a host. It is high because a host that is shutting down may accept
 /// several more logins before it goes down.
 const ATTEMPTS: u32 = 20;
@@ -125,14 +128,14 @@ fn install(
 ) -> Result<(), DriverError> {
     match program {
         Some(program) => {
-            copy_program(shell, program, session)?;
+            copy_program(shell, program, BIN, session)?;
             // Set the host name only at the first installation, because a swarm's constraints may rely on it later.
             host::set_name(shell, session);
         }
         None if crate::has_daemons(shell) => {}
         None => require_hostbox(None)?,
     }
-    link_programs(shell)?;
+    shell.root(&format!("cd {BIN} && {LINK_PROGRAMS}"))?;
     host::add_clients(shell, session);
     session.cancel.check()?;
     write_engine_files(shell, ignition, session)?;
@@ -140,13 +143,6 @@ fn install(
     shell.root(&format!("systemctl daemon-reload && systemctl enable {UNIT} && systemctl restart {UNIT}"))?;
     session.observer.notice(Event::Step("the engine is installed".into()));
     Ok(())
-}
-
-pub(crate) fn link_programs(shell: &Shell) -> Result<(), DriverError> {
-    let link = format!(
-        "cd {BIN} && for name in $(./hostbox --list | grep -E '^(engine|kv|kube|fleet)'); do ln -sf hostbox $name; done && test -e engined"
-    );
-    shell.root(&link).map(drop)
 }
 
 /// Writes the engine's files. If the host already had Docker, Docker's files are preserved.
@@ -174,22 +170,28 @@ fn write_engine_files(shell: &Shell, ignition: &[u8], session: &Session<'_>) -> 
     Ok(())
 }
 
-/// Copies the program to the host. Returns `false` if the host has it already.
+/// Copies the program into a directory of the host, unless it is there already.
 pub(crate) fn copy_program(
     shell: &Shell,
     program: &Path,
+    directory: &str,
     session: &Session<'_>,
-) -> Result<bool, DriverError> {
+) -> Result<(), DriverError> {
+    let (digest, bytes) = digest_of(program)?;
+    let there = shell.root(&format!("sha256sum {directory}/hostbox")).unwrap_or_default();
+    if there.starts_with(&digest) {
+        return Ok(());
+    }
+    session.observer.notice(Event::Step(format!("copying {:.1} MB of programs", bytes.len() as f64 / 1e6)));
+    shell.write(&format!("{directory}/hostbox"), 0o755, &bytes)
+}
+
+/// Reads a program, and returns its SHA-256 in hex together with its content.
+pub(crate) fn digest_of(program: &Path) -> Result<(String, Vec<u8>), DriverError> {
     let bytes = std::fs::read(program).map_err(|error| {
         DriverError::failed(format!("could not read {}", program.display())).source(error)
     })?;
-    let digest = hex::encode(Sha256::digest(&bytes));
-    let there = shell.root(&format!("sha256sum {BIN}/hostbox")).unwrap_or_default();
-    if there.starts_with(&digest) {
-        return Ok(false);
-    }
-    session.observer.notice(Event::Step(format!("copying {:.1} MB of programs", bytes.len() as f64 / 1e6)));
-    shell.write(&format!("{BIN}/hostbox"), 0o755, &bytes).map(|()| true)
+    Ok((hex::encode(Sha256::digest(&bytes)), bytes))
 }
 
 /// Fails with the end of the engine's log unless its unit is active.

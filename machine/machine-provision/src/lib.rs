@@ -28,4 +28,4 @@ pub use member::{install_member_units, write_member_files};
 pub use our_image::{mark_our_image, runs_our_image};
 pub use owner::{Claim, check_owner, check_unclaimed};
 pub use shell::{Shell, quote};
-pub use upgrade::{has_daemons, installed_daemons, upgrade};
+pub use upgrade::{deliver_daemons, has_daemons, installed_daemons, upgrade};

@@ -190,7 +190,11 @@ pub(crate) const EXAMPLES: &[(&str, &str)] = &[
          rmachine status --cluster demo",
     ),
     ("inspect", "rmachine inspect --format '{{.Driver.IPAddress}}' web"),
-    ("upgrade", "rmachine upgrade web"),
+    (
+        "upgrade",
+        "rmachine upgrade web
+         rmachine upgrade --watch prod",
+    ),
     (
         "set",
         "rmachine set web                        # print what it has

@@ -1,14 +1,19 @@
 //! `rmachine upgrade`: installs a new image, and rolls back if the machine does not work with it.
 //!
-//! The machines of a cluster are upgraded one at a time, and the first failure ends the upgrade of that cluster.
+//! The machines of a cluster are upgraded one at a time, and the first failure ends the upgrade of that cluster. The
+//! cluster does that by itself if it can (`stored`), and this command then only watches. Otherwise the workstation
+//! performs a `job` for each machine.
 
 pub(super) mod comparison;
 mod daemons;
 mod direct;
 mod diskless;
 mod job;
+mod older_images;
 mod own_disk;
 pub(crate) mod status;
+mod stored;
+mod watch;
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,19 +22,26 @@ use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use clap::Args;
+use machine_cluster::kv::{Kv, eventually};
 use machine_cluster::restart_lock::RestartLock;
-use machine_cluster::{cluster, quorum};
+use machine_cluster::upgrades::{Action, Outcome};
+use machine_cluster::{cluster, quorum, unfinished};
 use machine_control::context::Context;
-use machine_control::failure::Failure;
+use machine_control::failure::{self, Failure};
 use machine_control::machine::{Machine, READY_LIMIT, all_known, locked};
-use machine_control::progress::Printer;
+use machine_control::progress::{self, Printer};
 use machine_control::tasks::each;
+use machine_core::quorum::Quorum;
 use machine_types::MachineName;
 
 use self::job::{Job, Kind, Target};
+use self::watch::Control;
 use crate::commands::force::Force;
 use crate::commands::image::disk::release_of;
 use crate::image;
+
+/// How long the store may take to serve again after the last machine has started.
+const RETURN_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Flags of `upgrade`.
 #[derive(Debug, Args)]
@@ -49,12 +61,35 @@ pub(crate) struct Upgrade {
     retry: bool,
     #[command(flatten)]
     force: Force,
+    /// Show the progress of a cluster's upgrade until it ends
+    #[arg(long, value_name = "CLUSTER", group = "control", conflicts_with_all = ["names", "image", "retry"])]
+    watch: Option<MachineName>,
+    /// Continue a cluster's upgrade after the machine that has failed
+    #[arg(long = "continue", value_name = "CLUSTER", group = "control", conflicts_with_all = ["names", "image", "retry"])]
+    resume: Option<MachineName>,
+    /// End a cluster's upgrade after the machine that is installing
+    #[arg(long, value_name = "CLUSTER", group = "control", conflicts_with_all = ["names", "image", "retry"])]
+    cancel: Option<MachineName>,
+}
+
+impl Upgrade {
+    /// A machine may have updated itself to a newer release than this program's image, so a downgrade is allowed only
+    /// if the user has named the image.
+    fn allows_downgrade(&self) -> bool {
+        !self.image.is_empty()
+    }
 }
 
 pub(crate) fn run(context: &Context, args: &Upgrade) -> Result<ExitCode, Failure> {
     scaled_timeout::set(Duration::from_secs(args.timeout));
-    let names = all_known(context, &args.names)?;
+    let controls =
+        [(&args.watch, Control::Watch), (&args.resume, Control::Continue), (&args.cancel, Control::Cancel)];
+    if let Some((Some(cluster), control)) = controls.into_iter().find(|(cluster, _)| cluster.is_some()) {
+        return watch::control(context, cluster, control).map(|()| ExitCode::SUCCESS);
+    }
+    let mut names = all_known(context, &args.names)?;
     let _turns = machine_cluster::turn::take_around(context, &names, "upgrade")?;
+    let stopped = wait_for_earlier(context, &mut names)?;
     let machines = names.iter().map(|name| Machine::load(context, name)).collect::<Result<Vec<_>, _>>()?;
     let mut programs = BTreeMap::new();
     let mut with_image = Vec::new();
@@ -71,7 +106,100 @@ pub(crate) fn run(context: &Context, args: &Upgrade) -> Result<ExitCode, Failure
             .code(2));
     }
     let images = images_for(context, args, &with_image)?;
-    let clusters = machines.iter().filter_map(|machine| machine.record.host_options.cluster.clone());
+    let kind_of = |machine: &Machine| {
+        let name = &machine.record.name;
+        match (programs.get(name), images.get(name)) {
+            (Some(program), _) => Kind::Daemons(program),
+            (None, None) => Kind::Diskless,
+            (None, Some(target)) if boots_from_disk(machine) => Kind::OwnDisk(target),
+            (None, Some(target)) => Kind::Direct(target),
+        }
+    };
+
+    let mut own: Vec<_> = machines.iter().map(|machine| (machine, kind_of(machine))).collect();
+    let mut begun = Vec::new();
+    let mut noted = Vec::new();
+    for cluster in cluster::names_around(context, &names) {
+        let is_member = |machine: &Machine| machine.record.host_options.cluster.as_ref() == Some(&cluster);
+        let members: Vec<_> = own.iter().copied().filter(|(machine, _)| is_member(machine)).collect();
+        let names: Vec<MachineName> =
+            members.iter().map(|(machine, _)| machine.record.name.clone()).collect();
+        if members.is_empty() {
+            continue;
+        }
+        if let Some(upgrade) = stored::begin(context, args, &cluster, &members)? {
+            own.retain(|(machine, _)| !is_member(machine));
+            clear_note(context, &cluster, &names, false);
+            begun.push((cluster, upgrade));
+            continue;
+        }
+        if stopped.contains(&cluster) {
+            failure::warn(Kv::of(context, &cluster).and_then(|kv| kv.cancel_upgrade()));
+        }
+        let is_noted = note(context, &cluster, &names);
+        noted.push((cluster, names, is_noted));
+    }
+    let by_workstation = upgrade_here(context, args, &own);
+    if !context.cancel().is_cancelled() {
+        noted.iter().for_each(|(cluster, names, is_noted)| clear_note(context, cluster, names, *is_noted));
+    }
+    let watched =
+        each(&begun, |(cluster, upgrade)| watch::until_done(context, cluster, upgrade.clone()).map(drop));
+    let failures = [by_workstation, watched].into_iter().filter_map(Result::err).collect();
+    Failure::join(failures).map_or(Ok(ExitCode::SUCCESS), Err)
+}
+
+/// Waits for the upgrades that the machines' clusters are performing, and takes the computers that these restart out of
+/// `names`. Returns the clusters whose upgrade has failed earlier, and is replaced by this one.
+fn wait_for_earlier(context: &Context, names: &mut Vec<MachineName>) -> Result<Vec<MachineName>, Failure> {
+    let mut failed = Vec::new();
+    for cluster in cluster::names_around(context, names) {
+        // A cluster that does not answer performs no upgrade, and this one may be meant to repair it.
+        let Ok(Some(earlier)) = Kv::of(context, &cluster).and_then(|kv| kv.upgrade()) else { continue };
+        if earlier.current().is_some() {
+            progress::report(&format!("Waiting for the upgrade that cluster `{cluster}` is performing"));
+            for step in watch::until_done(context, &cluster, earlier)?.steps {
+                if step.action == Action::Restart && matches!(step.outcome(), Some(Outcome::Upgraded(_))) {
+                    names.retain(|name| name.as_str() != step.name);
+                }
+            }
+        } else if watch::last_failure(&earlier).is_some() {
+            failed.push(cluster);
+        }
+    }
+    Ok(failed)
+}
+
+/// Lets every administrator see that this workstation upgrades several machines. Returns whether the store has the note.
+fn note(context: &Context, cluster: &MachineName, names: &[MachineName]) -> bool {
+    if names.len() < 2 {
+        return false;
+    }
+    // The machines of a cluster that does not run can be upgraded too.
+    let noted = unfinished::note_upgrade(context, cluster, names, false);
+    noted.inspect_err(|failure| tracing::debug!(why = failure.message, "upgrade not noted")).is_ok()
+}
+
+/// Takes machines out of the note of this upgrade, if it has one, or else out of an interrupted upgrade's note.
+fn clear_note(context: &Context, cluster: &MachineName, names: &[MachineName], is_noted: bool) {
+    let clear = || unfinished::note_upgrade(context, cluster, names, true);
+    if is_noted {
+        let cleared = eventually(context, RETURN_TIMEOUT, clear);
+        failure::warn(cleared.map_err(|failure| failure.within("`status` may still show this upgrade")));
+    } else if let Err(failure) = clear() {
+        tracing::debug!(why = failure.message, "the note of an earlier upgrade may stay");
+    }
+}
+
+/// Upgrades machines from this workstation.
+fn upgrade_here(
+    context: &Context,
+    args: &Upgrade,
+    machines: &[(&Machine, Kind<'_>)],
+) -> Result<ExitCode, Failure> {
+    let kinds: BTreeMap<_, _> =
+        machines.iter().map(|(machine, kind)| (machine.record.name.clone(), *kind)).collect();
+    let clusters = machines.iter().filter_map(|(machine, _)| machine.record.host_options.cluster.clone());
     let failed: BTreeMap<MachineName, Mutex<bool>> =
         clusters.map(|cluster| (cluster, Mutex::new(false))).collect();
     let spare = spare_machines(context, failed.keys())?;
@@ -88,15 +216,12 @@ pub(crate) fn run(context: &Context, args: &Upgrade) -> Result<ExitCode, Failure
         if *has_failed {
             return Err(Failure::new(format!("machine `{name}` is left as it is")));
         }
-        let kind = match (programs.get(name), images.get(name)) {
-            (Some(program), _) => Kind::Daemons(program),
-            (None, None) => Kind::Diskless,
-            (None, Some(target)) if image::arch_of(&target.image)? != machine.driver.arch() => {
-                return Err(Failure::new(format!("machine `{name}` was replaced meanwhile")));
-            }
-            (None, Some(target)) if boots_from_disk(&machine) => Kind::OwnDisk(target),
-            (None, Some(target)) => Kind::Direct(target),
-        };
+        let kind = kinds[name];
+        if let Kind::OwnDisk(target) | Kind::Direct(target) = kind
+            && image::arch_of(&target.image)? != machine.driver.arch()
+        {
+            return Err(Failure::new(format!("machine `{name}` was replaced meanwhile")));
+        }
         let result =
             Job { context, args, printer: Printer::new(name), lock: lock_of(&machine)?, machine }.run(kind);
         *has_failed = result.is_err();
@@ -104,13 +229,14 @@ pub(crate) fn run(context: &Context, args: &Upgrade) -> Result<ExitCode, Failure
     };
     // A machine that an interrupted run has left with the restart lock goes first, because the others wait for that
     // lock. So do machines that already have the new image, which are never turned off.
-    let is_new = |id: String| images.values().any(|target| target.image.id == id);
-    let (first, other): (Vec<_>, Vec<_>) = machines.iter().partition(|machine| {
-        let has_image = !boots_from_disk(machine) && machine.driver.image().is_some_and(is_new);
+    let (first, other): (Vec<_>, Vec<_>) = machines.iter().partition(|(machine, kind)| {
+        let has_image =
+            matches!(kind, Kind::Direct(target) if machine.driver.image().as_ref() == Some(&target.image.id));
         has_image || lock_of(machine).and_then(|lock| lock.is_held()).unwrap_or(false)
     });
-    let [first, other] =
-        [first, other].map(|machines| machines.iter().map(|it| it.record.name.clone()).collect::<Vec<_>>());
+    let [first, other] = [first, other].map(|machines: Vec<&(&Machine, Kind<'_>)>| {
+        machines.iter().map(|(machine, _)| machine.record.name.clone()).collect::<Vec<_>>()
+    });
     let results =
         [each(&first, upgrade), quorum::in_turns(context, &other, args.force.answer(), "upgrade", upgrade)];
     Failure::join(results.into_iter().filter_map(Result::err).collect()).map_or(Ok(ExitCode::SUCCESS), Err)
@@ -185,11 +311,12 @@ fn spare_machines<'a>(
     for name in clusters {
         let Some(cluster) = cluster::find(context, name)? else { continue };
         let quorum = quorum::observe(context, &cluster)?.quorum;
-        spare.extend(cluster.members.into_keys().filter(|machine| {
-            let others =
-                quorum.voters.iter().filter(|voter| voter.serves && voter.machine.as_ref() != Some(machine));
-            others.count() >= quorum.needed()
-        }));
+        spare.extend(cluster.members.into_keys().filter(|machine| is_spare(&quorum, machine)));
     }
     Ok(spare)
+}
+
+fn is_spare(quorum: &Quorum, machine: &MachineName) -> bool {
+    let others = quorum.voters.iter().filter(|voter| voter.serves && voter.machine.as_ref() != Some(machine));
+    others.count() >= quorum.needed()
 }

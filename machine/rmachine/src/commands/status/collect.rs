@@ -109,6 +109,8 @@ fn with_known_machines(context: &Context, name: &MachineName) -> Result<Report, 
     let some_run = machines.iter().any(|machine| machine.state == Some(State::Running));
     let has_workers = record.members.len() > members.len();
     let needs_advice = !quorum.has_majority() && !reports.has_expired_certificate;
+    let mut unfinished = machine_cluster::unfinished::problems(context, name, &kv);
+    unfinished.extend(fleet.updates.problem(name));
     let mut kubernetes_problems = Vec::new();
     Ok(Report {
         quorum_advice: needs_advice.then(|| moved::advice(context, &quorum)),
@@ -120,7 +122,7 @@ fn with_known_machines(context: &Context, name: &MachineName) -> Result<Report, 
         units: fleet.units,
         alarms: kv.alarms().unwrap_or_default(),
         is_switch_gone: !record.is_routed() && some_run && !switch::is_there(context, name),
-        unfinished: machine_cluster::unfinished::problems(context, name, &kv),
+        unfinished,
         applications: fleet.applications,
         volumes: fleet.volumes,
         volume_records: fleet.volume_records,

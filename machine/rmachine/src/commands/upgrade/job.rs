@@ -1,5 +1,8 @@
-//! The upgrade of one machine, of any kind: take the cluster's restart lock, which drains the machine, install the new
-//! release, and release the lock once the machine's workloads run again. The kinds differ only in how they install.
+//! The upgrade of one machine by the workstation: take the cluster's restart lock, which drains the machine, install the
+//! new release, and release the lock once the machine's workloads run again. The kinds differ only in how they install.
+//!
+//! This is for what no cluster can do: a machine outside a cluster, an image that QEMU loads, a cluster that does not
+//! work, and [older releases](super::older_images).
 
 use std::path::Path;
 use std::time::Duration;

@@ -6,16 +6,19 @@ use std::time::{Duration, Instant};
 use boot_disk::Release;
 use hostos_api::manifest::MANIFEST_FILE;
 use hostos_api::update::{ReleaseId, Status};
+use machine_cluster::upgrades::IMAGE_UPLOAD as UPLOAD;
+use machine_control::context::Context;
 use machine_control::failure::Failure;
 use machine_control::machine::Machine;
+use machine_control::progress::Printer;
 use machine_control::ssh::{CommandError, output_as_root, run_as_root, ssh_failure, target};
 use machine_control::tasks::runtime;
 use machine_ssh::Session;
 use machine_store::Image;
 
+use super::Upgrade;
 use super::job::{Job, Target};
 
-const UPLOAD: &str = "/var/lib/hostos/update/upload";
 const STATUS_TIMEOUT: Duration = Duration::from_secs(15);
 /// The interval between status polls. Each poll is a login, which takes time from a slow machine that is still booting.
 const POLL_INTERVAL: Duration = Duration::from_secs(3);
@@ -35,12 +38,12 @@ pub(super) fn is_metal(machine: &Machine) -> Result<bool, Failure> {
     Ok(!output_as_root(machine, "uname -r", STATUS_TIMEOUT)?.contains("-cloud-"))
 }
 
-pub(super) fn upgrade(job: &mut Job<'_>, Target { image, release }: &Target) -> Result<(), Failure> {
+pub(super) fn upgrade(job: &mut Job<'_>, target: &Target) -> Result<(), Failure> {
+    let Target { image, release } = target;
     job.ensure_running()?;
     let name = job.machine.record.name.clone();
     if follow(job, job.timeout(), |status| !status.on_trial)?.release != *release {
-        job.printer.step(&format!("copying image {release}"));
-        upload(job, image)
+        deliver(job.context, job.args, &job.machine, &job.printer, target)
             .and_then(|()| apply(job, release))
             .map_err(|failure| failure.within(&format!("machine `{name}` is not upgraded")))?;
         let status = follow(job, STEP_TIMEOUT, |status| {
@@ -55,18 +58,35 @@ pub(super) fn upgrade(job: &mut Job<'_>, Target { image, release }: &Target) -> 
     if job.machine.driver.image().is_some() { job.set_image(&image.id) } else { Ok(()) }
 }
 
-fn upload(job: &Job<'_>, image: &Image) -> Result<(), Failure> {
+/// Copies the image to where the machine's updater will look for it. With `--retry`, lifts the image's rejection.
+pub(super) fn deliver(
+    context: &Context,
+    args: &Upgrade,
+    machine: &Machine,
+    printer: &Printer,
+    Target { image, release }: &Target,
+) -> Result<(), Failure> {
+    printer.step(&format!("copying image {release}"));
+    upload(context, machine, image)?;
+    if args.retry {
+        // Ignore errors, because the command fails if the release was not rejected.
+        let _ = run_as_root(machine, &format!("hostos update allow {release}"));
+    }
+    Ok(())
+}
+
+fn upload(context: &Context, machine: &Machine, image: &Image) -> Result<(), Failure> {
     let release = Release::open(&image.dir)
         .and_then(|release| release.check_bootable().map(|()| release))
         .map_err(|error| Failure::because("the image cannot be used", &error))?;
-    run_as_root(&job.machine, &format!("rm -rf {UPLOAD} && mkdir -p {UPLOAD}"))?;
-    let target = target(&job.machine)?;
+    run_as_root(machine, &format!("rm -rf {UPLOAD} && mkdir -p {UPLOAD}"))?;
+    let target = target(machine)?;
     let copy = async {
         let failed = |error| Failure::because("could not copy the image", &error);
         let session = Session::connect_as_root(&target).await.map_err(|error| ssh_failure(&error))?;
         let files = session.files().await.map_err(failed)?;
         for name in release.slot_files().into_iter().chain([MANIFEST_FILE]) {
-            job.context.cancel().check()?;
+            context.cancel().check()?;
             files.upload(&release.dir().join(name), UPLOAD, false).await.map_err(failed)?;
         }
         Ok(())
@@ -75,7 +95,7 @@ fn upload(job: &Job<'_>, image: &Image) -> Result<(), Failure> {
     runtime()?.block_on(copy).inspect_err(|_| {
         // Remove the partial upload, because the disk may be full. If the connection was lost, this command fails too,
         // and the next upload removes the files.
-        let _ = run_as_root(&job.machine, &format!("rm -rf {UPLOAD}"));
+        let _ = run_as_root(machine, &format!("rm -rf {UPLOAD}"));
     })
 }
 
@@ -83,17 +103,11 @@ fn upload(job: &Job<'_>, image: &Image) -> Result<(), Failure> {
 /// the machine trusts the release without knowing the key that signed it.
 fn apply(job: &Job<'_>, release: &ReleaseId) -> Result<(), Failure> {
     let mut command = format!("hostos update apply {UPLOAD} --digest {}", release.digest);
-    // A machine may have updated itself to a newer release than this program's image. Allow a downgrade only if the
-    // user named the image.
-    if !job.args.image.is_empty() {
+    if job.args.allows_downgrade() {
         command.push_str(" --allow-downgrade");
     }
     if job.machine.record.host_options.cluster.is_some() && !job.lock.is_shared() {
         command.push_str(" --force");
-    }
-    if job.args.retry {
-        // Ignore errors, because the command fails if the release was not rejected.
-        let _ = run_as_root(&job.machine, &format!("hostos update allow {release}"));
     }
     let Err(failure) = output_as_root(&job.machine, &command, STEP_TIMEOUT) else { return Ok(()) };
     let error = failure.source().and_then(|source| source.downcast_ref::<CommandError>());

@@ -4,8 +4,12 @@ use std::time::UNIX_EPOCH;
 
 use hostos_api::update::Overview;
 use machine_cluster::kv::Kv;
+use machine_cluster::upgrades::Upgrade;
 use machine_control::failure::Failure;
 use machine_control::machine::Machine;
+use machine_types::MachineName;
+
+use super::watch;
 
 /// The minutes after which a restart counts as overdue.
 const OVERDUE: u64 = 15;
@@ -14,15 +18,37 @@ const OVERDUE: u64 = 15;
 #[derive(Default)]
 pub(crate) struct Updates {
     overview: Overview,
+    upgrade: Option<Upgrade>,
 }
 
 impl Updates {
     /// Fetches the update state, which is empty for a cluster whose release has no updater.
     pub(crate) fn fetch(kv: &Kv) -> Result<Self, Failure> {
         let Some(response) = kv.updates()? else { return Ok(Self::default()) };
-        serde_json::from_value(response)
-            .map(|overview| Self { overview })
-            .map_err(|error| Failure::because("invalid response", &error))
+        let overview =
+            serde_json::from_value(response).map_err(|error| Failure::because("invalid response", &error))?;
+        Ok(Self { overview, upgrade: kv.upgrade()? })
+    }
+
+    /// Describes an upgrade that the cluster has not finished, with the commands that help.
+    pub(crate) fn problem(&self, cluster: &MachineName) -> Option<String> {
+        let upgrade = self.upgrade.as_ref()?;
+        let Some(step) = upgrade.current() else {
+            let (step, outcome) = watch::last_failure(upgrade)?;
+            return Some(format!(
+                "{}; {}",
+                watch::failure_of(step, outcome),
+                watch::choices(upgrade, cluster)?
+            ));
+        };
+        let number = upgrade.steps.iter().filter(|step| step.outcome().is_some()).count() + 1;
+        let activity = watch::line_of(step).map(|line| format!(" ({line})")).unwrap_or_default();
+        Some(format!(
+            "the cluster is upgrading `{}`, machine {number} of {}{activity}: `rmachine upgrade --watch {cluster}` \
+             follows it",
+            step.name,
+            upgrade.steps.len()
+        ))
     }
 
     /// Returns the release that the machine with this id runs.
@@ -47,8 +73,8 @@ impl Updates {
         self.overview.holders.iter().any(|holder| holder.client.id == id)
     }
 
-    /// Returns a note for each holder of the restart lock, and for each rejected release that does not already appear
-    /// in a machine's status.
+    /// Returns a note for each holder of the restart lock, for each rejected release that does not already appear
+    /// in a machine's status, and for a failure that has ended the last upgrade.
     pub(crate) fn notes(&self) -> Vec<String> {
         let now = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
         let holders = self.overview.holders.iter().map(|holder| match (&holder.name, now.saturating_sub(holder.since) / 60) {
@@ -60,6 +86,9 @@ impl Updates {
         let is_shown = |rejection| {
             self.overview.machines.values().any(|status| status.rollback.as_ref() == Some(rejection))
         };
+        let ended =
+            self.upgrade.as_ref().filter(|upgrade| !upgrade.is_stopped && upgrade.current().is_none());
+        let failed = ended.and_then(watch::last_failure);
         holders
             .chain(
                 self.overview
@@ -68,6 +97,7 @@ impl Updates {
                     .filter(|rejection| !is_shown(*rejection))
                     .map(ToString::to_string),
             )
+            .chain(failed.map(|(step, outcome)| watch::failure_of(step, outcome)))
             .collect()
     }
 }

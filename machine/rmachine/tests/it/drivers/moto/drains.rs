@@ -1,4 +1,5 @@
-//! Tests that upgrades and removals wait for the cluster's restart lock, and move a machine's tasks away first.
+//! Tests that upgrades and removals wait for the cluster's restart lock, and move a machine's tasks away first,
+//! and that a cluster performs an upgrade by itself.
 
 use super::IMPORT_BUSYBOX;
 use super::rig::Cloud;
@@ -39,13 +40,67 @@ fn every_kind_of_machine_is_drained_under_the_lock() {
 
     pretend_to_be_diskless(&cloud, "w");
     let output = after_the_lock(&cloud, "rmachine upgrade w");
-    assert!(output.contains("restarting into the image"), "{output}");
+    assert!(output.contains("runs version"), "{output}");
     assert_idle(&cloud, "v v");
 
     let output = after_the_lock(&cloud, "rmachine rm -y v");
     assert!(output.contains("it still runs web") && !output.contains("warning"), "{output}");
     cloud.eventually(&format!("test \"{NODES}\" = 'w w'"));
     assert_idle(&cloud, "w w");
+}
+
+#[test]
+#[ignore = "needs root and moto: `cargo xtask test` provides for it"]
+fn a_cluster_finishes_an_upgrade_whose_workstation_is_gone() {
+    let Some(cloud) = Cloud::start_with("hetzner.py") else { return };
+    cloud.ok(&format!(
+        "rmachine create -d hetzner --hetzner-ssh-user ubuntu --engine-opt cgroup-parent={} --cluster prod --managers 3 a b c w
+        rmachine -s second cluster login $(rmachine cluster user add prod ops --role admin)
+        rmachine -s reader cluster login $(rmachine cluster user add prod kim --role read)
+        (cat $RMACHINE_HOSTBOX; echo) > newer",
+        cloud.cgroup()
+    ));
+    // The engine of this release does not start on `b`.
+    cloud.ok(r#"sed '1a test "${0##*/} $(hostname)" = "engined b" && exit 1' $RMACHINE_HOSTBOX > picky
+        cp -r .rmachine/clusters/prod keys"#);
+    cloud.eventually("rmachine -s second status --cluster prod");
+    let with = |program: &str| {
+        cloud.ok(&format!(
+            "for name in a b c w; do
+                if rmachine -s second ssh $name cat /opt/rmachine/bin/hostbox | cmp -s - {program}; then echo $name; fi
+            done | xargs"
+        ))
+    };
+
+    cloud.ok("RMACHINE_HOSTBOX=picky rmachine upgrade a b c w > log 2>&1 &
+        timeout 100 sh -c 'until grep -q \"has the upgrade\" log; do sleep 0.05; done' || ! cat log
+        kill -9 $!; rm -r .rmachine");
+    cloud.prints("! rmachine -s second status --cluster prod", "`rmachine upgrade --watch prod` follows it");
+    cloud.prints(
+        "! rmachine -s second upgrade --watch prod",
+        "machine `b` has failed: the host runs its old daemons",
+    );
+    assert_eq!(with("picky"), "a");
+    cloud.prints("! rmachine -s second status --cluster prod", "--continue prod` goes on with `c`, `w`");
+    cloud.prints("! rmachine -s reader upgrade --continue prod", "needs the role `admin`");
+    cloud.ok("rmachine -s second upgrade --continue prod");
+    assert_eq!(with("picky"), "a c w");
+    cloud.ok("rmachine -s second status --cluster prod");
+
+    // A cancellation ends the wait for the lock, and the command that began the upgrade.
+    let lock = |request: &str| {
+        cloud.ok(&fleet_lock(request, "other")
+            .replace("~/.rmachine/clusters/prod", "keys")
+            .replace("rmachine ip z", "rmachine -s ~/second ip a"))
+    };
+    lock("pre-reboot");
+    cloud.ok("(set +e; RMACHINE_HOSTBOX=newer rmachine -s second upgrade w a; echo $? > code) > log 2>&1 &");
+    cloud.eventually("grep 'the restart lock is held by other' log");
+    cloud.ok("rmachine -s second upgrade --cancel prod");
+    cloud.eventually("grep -x 1 code && grep 'has ended without `w`, `a`' log");
+    lock("steady-state");
+    assert_eq!(with("newer"), "");
+    cloud.ok("rmachine -s second status --cluster prod");
 }
 
 /// Expands to the sorted names of the machines that run the service's tasks.
