@@ -6,6 +6,7 @@ pub(crate) mod guide;
 mod life;
 mod second_workstation;
 mod servers;
+mod stored_upgrade;
 mod takeover;
 mod unattended;
 

@@ -59,7 +59,7 @@ fn a_second_workstation_replaces_a_machine_upgrades_and_restores() -> Result<()>
     })
 }
 
-fn install(lan: &Lan, here: &Workstation, words: &str) -> Result<Computer> {
+pub(super) fn install(lan: &Lan, here: &Workstation, words: &str) -> Result<Computer> {
     let mut computer = lan.computer(Boot::Bios)?;
     let mut command = begin(
         here,

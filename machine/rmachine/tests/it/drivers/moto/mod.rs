@@ -14,6 +14,7 @@ mod interruptions;
 mod kubernetes;
 mod moves;
 mod owners;
+mod released;
 mod rig;
 mod rotation;
 mod routine;
