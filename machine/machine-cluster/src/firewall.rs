@@ -29,9 +29,7 @@ const LOCK_TIMEOUT: Duration = Duration::from_secs(600);
 pub(crate) fn join(context: &Context, machine: &Machine, printer: &Printer) -> Result<(), Failure> {
     let Some(name) = &machine.record.host_options.cluster else { return Ok(()) };
     let record = cluster::load(context, name)?;
-    if record.is_routed()
-        && let Some(own) = record.members.get(&machine.record.name)
-    {
+    if let Some(own) = record.members.get(&machine.record.name) {
         let all: Vec<_> = record.members.values().map(|member| member.address).collect();
         if let Some(warning) = overlay_warning(own.address, &all) {
             printer.notice(Event::Warning(warning.to_owned()));
@@ -78,13 +76,14 @@ fn update_all(context: &Context, name: &MachineName, required: Option<&MachineNa
     let members = |record: &Cluster| -> Vec<Machine> {
         record.members.keys().filter_map(|member| load(context, member).ok()).collect()
     };
-    let routed = || Ok::<_, Failure>(cluster::find(context, name)?.filter(Cluster::is_routed));
-    if !routed()?.is_some_and(|record| members(&record).iter().any(|it| it.driver.manages_firewall())) {
+    if !cluster::find(context, name)?
+        .is_some_and(|record| members(&record).iter().any(|it| it.driver.manages_firewall()))
+    {
         return Ok(());
     }
     // The record is read again under the lock, so that the last of several commands writes the newest list.
     let _lock = lock(context, name)?;
-    let Some(record) = routed()? else { return Ok(()) };
+    let Some(record) = cluster::find(context, name)? else { return Ok(()) };
     let machines = members(&record);
     let mut guarded: Vec<_> = machines.iter().filter(|it| it.driver.manages_firewall()).collect();
     guarded.retain(|machine| machine.driver.cluster_network().is_none());

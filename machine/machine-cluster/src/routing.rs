@@ -9,9 +9,42 @@ use machine_control::failure::Failure;
 use machine_control::machine::Machine;
 use machine_core::cluster::Cluster;
 use machine_driver::{LocalNetwork, Scope};
+use machine_types::MachineName;
 
 const USE_A_BRIDGE: &str =
     "create the local machines on a bridge or tap network that the other members reach";
+
+/// How the members of a cluster reach each other.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Network {
+    /// Through a switch on this workstation.
+    Switch,
+    /// At their own addresses.
+    Routed,
+}
+
+impl Network {
+    /// Returns the network of a cluster's present members.
+    pub fn of(cluster: &Cluster) -> Self {
+        if cluster.is_routed() { Self::Routed } else { Self::Switch }
+    }
+
+    /// Returns the network on which a machine meets the other members of its cluster.
+    pub fn of_machine(machine: &Machine) -> Self {
+        if machine.switch().is_some() { Self::Switch } else { Self::Routed }
+    }
+
+    /// Fails unless other computers, such as new members or a colleague's workstation, can reach this network.
+    pub fn require_reachable(self, cluster: &MachineName) -> Result<(), Failure> {
+        match self {
+            Self::Routed => Ok(()),
+            Self::Switch => Err(Failure::new(format!(
+                "cluster `{cluster}` is on this workstation's private switch, which no other computer reaches"
+            ))),
+        }
+    }
+}
 
 /// The value of `--cluster-address`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -134,11 +167,10 @@ pub fn check(cluster: &Cluster, machine: &Machine, on_switch: bool) -> Result<()
         return Err(Failure::new(format!("no other machine could reach `{name}` on that network"))
             .hint("leave out the network flag, or choose a bridge or tap"));
     }
-    if !cluster.is_routed() && !cluster.members.is_empty() {
-        let message = format!("cluster `{}` is on a local switch, which `{name}` cannot reach", cluster.name);
-        return Err(Failure::new(message).hint(USE_A_BRIDGE));
+    if cluster.members.is_empty() {
+        return Ok(());
     }
-    Ok(())
+    Network::of(cluster).require_reachable(&cluster.name).map_err(|failure| failure.hint(USE_A_BRIDGE))
 }
 
 pub fn require_switch(cluster: &Cluster) -> Result<(), Failure> {

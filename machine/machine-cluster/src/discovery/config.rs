@@ -150,13 +150,11 @@ fn invite(
         return Err(Failure::new(format!("cluster `{name}` has no machine that could admit others"))
             .hint(format!("remove it with `rmachine cluster rm {name}`, and run this again")));
     }
-    if !record.is_routed() {
-        return Err(Failure::new(format!(
-            "cluster `{name}` is on a local switch, which other computers cannot reach"
-        ))
-        .hint("name a new cluster, or one whose machines are on the network")
-        .code(Failure::CHECK_FAILED));
-    }
+    crate::routing::Network::of(record).require_reachable(name).map_err(|failure| {
+        failure
+            .hint("name a new cluster, or one whose machines are on the network")
+            .code(Failure::CHECK_FAILED)
+    })?;
     // This call picks up any rotation of the CA. If no manager answers, the next request reports why.
     authority::reach_manager(context, name);
     let token: JoinToken = Kv::of(context, name)?.rotate_worker_token(life)?;

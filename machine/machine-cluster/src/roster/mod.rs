@@ -160,7 +160,7 @@ pub fn record_again(context: &Context, name: &MachineName, machine: &MachineName
 }
 
 /// Returns whether other workstations may manage this cluster too.
-pub(crate) fn is_shared(context: &Context, name: &MachineName) -> bool {
+pub fn is_shared(context: &Context, name: &MachineName) -> bool {
     matches!(cluster::find(context, name), Ok(Some(record)) if record.is_routed() && record.is_bootstrapped())
 }
 

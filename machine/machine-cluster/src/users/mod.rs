@@ -57,11 +57,11 @@ pub fn list(context: &Context, cluster: &MachineName) -> Result<Vec<Listed>, Fai
 pub fn add(context: &Context, cluster: &MachineName, user: &NewUser) -> Result<String, Failure> {
     user.check().map_err(|reason| Failure::new(reason).code(Failure::MISUSED))?;
     let record = cluster::load(context, cluster)?;
-    if record.is_bootstrapped() && !record.is_routed() {
-        return Err(Failure::new(format!(
-            "cluster `{cluster}` is on this workstation's switch, which no other one reaches"
-        ))
-        .hint("a cluster of servers, real computers or a hypervisor's machines can have users"));
+    if record.is_bootstrapped() {
+        let hint = "a cluster of servers, real computers or a hypervisor's machines can have users";
+        crate::routing::Network::of(&record)
+            .require_reachable(cluster)
+            .map_err(|failure| failure.hint(hint))?;
     }
     let kv = managers(context, cluster)?;
     require_majority(context, &record)?;

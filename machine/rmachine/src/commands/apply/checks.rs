@@ -2,6 +2,7 @@
 
 use apply_core::file::Group;
 use apply_core::{Kind, Plan, Step};
+use machine_cluster::routing::Network;
 use machine_cluster::{backups, cluster};
 use machine_control::drivers;
 use machine_control::failure::Failure;
@@ -17,12 +18,12 @@ use crate::commands::create::{Create, from_file};
 use crate::commands::{set, tools};
 
 pub(super) fn before_plan(run: &Run<'_>, plan: &Plan) -> Result<(), Failure> {
-    let mut are_on_switch = None;
+    let mut network = None;
     for step in &plan.steps {
         match step {
             Step::Create { names, .. } => {
                 let group = steps::group(run, &names[0]);
-                creation(run, group, names, &mut are_on_switch)
+                creation(run, group, names, &mut network)
                     .map_err(|failure| run.input.at(&group.at, failure))?;
             }
             Step::SetAndRestart { name, keys } => {
@@ -39,7 +40,7 @@ pub(super) fn before_plan(run: &Run<'_>, plan: &Plan) -> Result<(), Failure> {
             Step::Update(Kind::Backups, _) | Step::Add(Kind::Address, _) if !run.args.restore => {
                 refuse_rehearsal(run)?;
             }
-            Step::Add(Kind::User, name) => users::check_network(run, name, are_on_switch)?,
+            Step::Add(Kind::User, name) => users::check_network(run, name, network)?,
             Step::Update(Kind::User, name) | Step::Delete(Kind::User, name) => users::refuse_own(run, name)?,
             _ => {}
         }
@@ -58,13 +59,13 @@ fn refuse_rehearsal(run: &Run<'_>) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Checks a step that creates machines. `are_on_switch` records whether the plan's new machines will be on the
-/// cluster's switch. The first machine sets it, and all later machines must agree.
+/// Checks a step that creates machines. `network` records the network of the plan's new machines.
+/// The first machine sets it, and all later machines must agree.
 fn creation(
     run: &Run<'_>,
     group: &Group,
     names: &[MachineName],
-    are_on_switch: &mut Option<bool>,
+    network: &mut Option<Network>,
 ) -> Result<(), Failure> {
     if group.driver == JOINED {
         return Err(Failure::new(format!("`{}` has not joined cluster `{}`", names[0], run.cluster))
@@ -102,9 +103,8 @@ fn creation(
             // Check under a temporary name, because the machine to be replaced still has the real name at the provider.
             format!("new-{:.8}", Uuid::new_v4().to_string()).parse().expect("it is a valid name")
         };
-        let is_on_switch = from_file::check(run.context, &create, &name)?;
-        let expected = *are_on_switch.get_or_insert(is_on_switch);
-        if is_on_switch != expected {
+        let own = from_file::check(run.context, &create, &name)?;
+        if own != *network.get_or_insert(own) {
             return Err(Failure::new(
                 "machines on this workstation's switch and machines elsewhere cannot reach each other",
             )

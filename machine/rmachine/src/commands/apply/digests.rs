@@ -132,7 +132,7 @@ pub(super) fn update(run: &Run<'_>, name: &MachineName, keys: &[String]) -> Resu
 /// the digests of former members.
 pub(super) fn publish(run: &Run<'_>) -> Result<(), Failure> {
     let Some(record) = cluster::find(run.context, run.cluster)? else { return Ok(()) };
-    if !record.is_routed() {
+    if !machine_cluster::roster::is_shared(run.context, run.cluster) {
         return Ok(());
     }
     let store = Applied::open(run.context, run.cluster)?;

@@ -5,6 +5,7 @@
 use apply_core::file::User;
 use apply_core::{Kind, Object};
 use machine_cluster::cluster;
+use machine_cluster::routing::Network;
 use machine_cluster::users::{self, Listed, NewUser, Role, State};
 use machine_control::context::Context;
 use machine_control::failure::Failure;
@@ -76,15 +77,13 @@ pub(super) fn remove(run: &Run<'_>, name: &str) -> Result<(), Failure> {
     cluster_command(run, ["user", "rm", run.cluster.as_str(), name])
 }
 
-/// Fails if the cluster is on this workstation's switch, because such a cluster cannot have users. `are_on_switch` says
-/// whether the plan's new machines, if any, will be on the switch.
-pub(super) fn check_network(run: &Run<'_>, name: &str, are_on_switch: Option<bool>) -> Result<(), Failure> {
-    let has_switch = cluster::find(run.context, run.cluster)?.is_some_and(|record| !record.is_routed());
-    if are_on_switch.unwrap_or(has_switch) {
-        let failure = Failure::new("a cluster on this workstation's switch cannot have users");
-        return Err(run.input.at(&find(run, name).at, failure.hint("leave out `users`")));
-    }
-    Ok(())
+/// Fails unless a user could reach the cluster. `planned` is the network of the plan's new machines, if it has any.
+pub(super) fn check_network(run: &Run<'_>, name: &str, planned: Option<Network>) -> Result<(), Failure> {
+    let present = cluster::find(run.context, run.cluster)?.map(|record| Network::of(&record));
+    let Some(network) = planned.or(present) else { return Ok(()) };
+    network.require_reachable(run.cluster).map_err(|failure| {
+        run.input.at(&find(run, name).at, failure.within("it cannot have users").hint("leave out `users`"))
+    })
 }
 
 pub(super) fn refuse_own(run: &Run<'_>, name: &str) -> Result<(), Failure> {

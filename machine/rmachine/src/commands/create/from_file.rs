@@ -9,6 +9,7 @@ use apply_core::file::{File, Group};
 use hostos_api::Arch;
 use hostos_api::manifest::Flavor;
 use machine_cluster::applied::DIGESTS_FILE;
+use machine_cluster::routing::Network;
 use machine_control::context::Context;
 use machine_control::failure::Failure;
 use machine_control::{drivers, machine};
@@ -113,16 +114,16 @@ pub(crate) fn gets_our_image_by_default(kind: &dyn DriverKind) -> bool {
     kind.info().scope == Scope::Machine && kind.hypervisor().is_none() && kind.bare_metal().is_none()
 }
 
-/// Runs the driver's checks for a new machine, and returns whether it will be on the cluster's switch.
-pub(crate) fn check(context: &Context, args: &Create, name: &MachineName) -> Result<bool, Failure> {
+/// Runs the driver's checks for a new machine, and returns the network on which it will meet its cluster.
+pub(crate) fn check(context: &Context, args: &Create, name: &MachineName) -> Result<Network, Failure> {
     let kind = drivers::find(&args.driver)?;
     if kind.bare_metal().is_some() {
         // Only configure a bare-metal driver, because its other checks would wait for the computer.
         let place = machine::directory(&context.store, name, Uuid::new_v4());
         kind.configure(&prepare::request(&ThisWorkstation { context, args }, kind, &place)?)?;
-        return Ok(false);
+        return Ok(Network::Routed);
     }
     let prepared = [prepare::prepare_from(context, kind, args, name, None)?];
     kubernetes::check(context, args, None, &prepared)?;
-    Ok(prepared[0].machine.switch().is_some())
+    Ok(Network::of_machine(&prepared[0].machine))
 }

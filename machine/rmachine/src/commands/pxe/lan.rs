@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::Args;
+use machine_cluster::routing::Network;
 use machine_control::failure::Failure;
 use machine_core::cluster::Cluster;
 use machine_pxe::Subnet;
@@ -50,17 +51,18 @@ fn range(text: &str) -> Result<RangeInclusive<Ipv4Addr>, &'static str> {
 /// Fails unless a computer on a real network can join this cluster.
 pub(super) fn check_reachable(cluster: &Cluster) -> Result<(), Failure> {
     let name = &cluster.name;
-    let failure = if !cluster.members.values().any(|member| member.complete && !member.worker) {
-        Failure::new(format!("cluster `{name}` has no manager that could admit a machine")).hint(format!(
+    if !cluster.members.values().any(|member| member.complete && !member.worker) {
+        let hint = format!(
             "install the first ones with `rmachine create -d metal --metal-interface INTERFACE --cluster {name} NAME...`"
-        ))
-    } else if !cluster.is_routed() {
-        Failure::new(format!("cluster `{name}` is on this workstation's private switch, which no other computer reaches"))
-            .hint("use a cluster whose managers are on the network: of the driver `metal` or `generic`, or on a bridge")
-    } else {
-        return Ok(());
-    };
-    Err(failure.code(Failure::CHECK_FAILED))
+        );
+        let failure = Failure::new(format!("cluster `{name}` has no manager that could admit a machine"));
+        return Err(failure.hint(hint).code(Failure::CHECK_FAILED));
+    }
+    let hint =
+        "use a cluster whose managers are on the network: of the driver `metal` or `generic`, or on a bridge";
+    Network::of(cluster)
+        .require_reachable(name)
+        .map_err(|failure| failure.hint(hint).code(Failure::CHECK_FAILED))
 }
 
 /// Arguments of `pxe open-ports`, as [`Sockets::open`] passes them to sudo.

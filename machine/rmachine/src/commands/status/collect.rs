@@ -106,7 +106,7 @@ fn with_known_machines(context: &Context, name: &MachineName) -> Result<Report, 
 
     let mut unknown_members = members.clone();
     unknown_members.retain(|it| machine_of(&record, it).is_none() && !unobserved.contains(&it.id));
-    let some_run = machines.iter().any(|machine| machine.state == Some(State::Running));
+    let mut running = probed.values().filter(|it| it.state == Some(State::Running));
     let has_workers = record.members.len() > members.len();
     let needs_advice = !quorum.has_majority() && !reports.has_expired_certificate;
     let mut unfinished = machine_cluster::unfinished::problems(context, name, &kv);
@@ -121,7 +121,7 @@ fn with_known_machines(context: &Context, name: &MachineName) -> Result<Report, 
         machines,
         units: fleet.units,
         alarms: kv.alarms().unwrap_or_default(),
-        is_switch_gone: !record.is_routed() && some_run && !switch::is_there(context, name),
+        is_switch_gone: running.any(|it| switch::is_missing_for(context, &it.machine)),
         unfinished,
         applications: fleet.applications,
         volumes: fleet.volumes,
