@@ -21,6 +21,9 @@ use crate::deploy::record::Owner;
 use crate::deploy::swarm::Swarm;
 use crate::deploy::{Prepared, Settings, Stack, addresses};
 
+/// How often a plan is made again because the stack has changed meanwhile.
+const MAX_PLANS: usize = 5;
+
 /// Flags of `deploy`.
 #[derive(Debug, Args)]
 pub(crate) struct Deploy {
@@ -67,6 +70,7 @@ pub(crate) fn run(context: &Context, args: &Deploy) -> Result<ExitCode, Failure>
     moved::follow_cluster(context, cluster);
     let swarm = Swarm::connect(context, cluster)?;
     let mut lock = None;
+    let mut plans = 0;
     let mut prepared = loop {
         let prepared = stack.prepare(&swarm, args.settings())?;
         if !args.take_over && is_of_cluster_file(&swarm, name, &prepared, role)? {
@@ -90,6 +94,11 @@ pub(crate) fn run(context: &Context, args: &Deploy) -> Result<ExitCode, Failure>
         }
         if prepared.is_current()? {
             break prepared;
+        }
+        plans += 1;
+        if plans == MAX_PLANS {
+            return Err(Failure::new(format!("stack {name} keeps changing"))
+                .hint("is something else updating its services?"));
         }
         eprintln!("Stack {name} has changed since the plan was made.");
     };

@@ -83,7 +83,10 @@ fn inspect(swarm: &Swarm<'_>, node: &str, container: &str) -> Result<Value, Fail
 }
 
 fn health(container: &Value) -> Vec<String> {
-    let Some(check) = items(&container["State"]["Health"]["Log"]).last() else { return Vec::new() };
+    let checks = items(&container["State"]["Health"]["Log"]);
+    // A check that begins while its container is being stopped cannot run, and says nothing about the service.
+    let has_run = |check: &&Value| !text(&check["Output"]).starts_with("OCI runtime exec failed");
+    let Some(check) = checks.iter().rfind(has_run).or(checks.last()) else { return Vec::new() };
     let test = items(&container["Config"]["Healthcheck"]["Test"]);
     let command: Vec<&str> = test.iter().skip(1).map(text).collect();
     let title = format!("its health check `{}` last exited with {}", command.join(" "), check["ExitCode"]);
@@ -112,7 +115,8 @@ mod tests {
 
     #[test]
     fn the_last_health_check_is_shown() {
-        let log = json!([{ "ExitCode": 0 }, { "ExitCode": 7, "Output": "\u{1b}refused\n" }]);
+        let cut_off = json!({ "ExitCode": -1, "Output": "OCI runtime exec failed: no such process" });
+        let log = json!([{ "ExitCode": 0 }, { "ExitCode": 7, "Output": "\u{1b}refused\n" }, cut_off]);
         let container = json!({
             "Config": { "Healthcheck": { "Test": ["CMD", "curl", "localhost"] } },
             "State": { "Health": { "Log": log } },

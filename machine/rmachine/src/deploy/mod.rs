@@ -31,12 +31,13 @@ use compose_core::Deployment;
 use forecast::Effect;
 use images::{Images, Resolve};
 use machine_cluster::users;
-use machine_control::failure::Failure;
+use machine_control::failure::{self, Failure};
 use observed::Observed;
 use plan::{Action, Plan};
 use record::{Lock, Owner, Record};
 use rollout::Rollout;
 use swarm::{Swarm, id_of, name_of, stack_of};
+use uuid::Uuid;
 
 /// A project that has been read and translated.
 pub(crate) struct Stack {
@@ -70,7 +71,8 @@ pub(crate) struct Prepared<'a> {
     deployment: Deployment,
     observed: Observed,
     plan: Plan,
-    files: files::Files,
+    /// The directories that travel, or `None` if one of the problems is about them.
+    files: Option<files::Files>,
     pub(crate) notes: Vec<String>,
     pub(crate) warnings: Vec<String>,
     /// The reasons why the plan cannot be performed.
@@ -85,25 +87,25 @@ impl Stack {
         settings: Settings,
     ) -> Result<Prepared<'a>, Failure> {
         let mut deployment = self.deployment.clone();
-        let mut record = Record::read(swarm, &deployment.name)?;
-        if record.salt.is_empty() {
-            record.salt = record::new_salt();
-        }
-        deployment.salt_secret_names(record.salt.as_bytes());
-        let observed = Observed::of(swarm, &deployment, record)?;
-        for (kind, name) in observed.reusable_files(swarm, &deployment)? {
-            deployment.keep_plain_name(kind, &name);
-        }
+        // The role `read` sees the names of secrets, so a name must not confirm a guessed password.
+        deployment.salt_secret_names(Uuid::new_v4().as_bytes());
+        let observed = Observed::of(swarm, &deployment)?;
+        observed.reuse_files(swarm, &mut deployment)?;
         let mut notes = plan::keep_deployed(&mut deployment, &observed);
         let manager = swarm.manager();
-        let files = files::plan(swarm.context, swarm.cluster, &manager, &mut deployment)?;
-        notes.extend(files.notes.iter().cloned());
+        let mut problems = Vec::new();
+        // A manager that is too old must not keep `apply` from planning its upgrade.
+        let files = files::plan(swarm.context, swarm.cluster, &manager, &mut deployment)
+            .inspect_err(|refusal| problems.extend(failure::one_line(refusal).lines().map(str::to_owned)))
+            .ok();
+        swarm.context.cancel().check()?;
+        notes.extend(files.iter().flat_map(|files| &files.notes).cloned());
         let mut images = Images::new(swarm.context, swarm.cluster, &manager);
         images.with_registry_auth = settings.with_registry_auth;
         let warnings = images.resolve(&mut image_services(&mut deployment, &observed, settings.resolve))?;
         let plan = Plan::new(&deployment, &observed);
         let role = users::role(&swarm.context.store.cluster(swarm.cluster));
-        let problems = problems::find(&deployment, &observed, &plan, settings.prune, role);
+        problems.extend(problems::find(&deployment, &observed, &plan, settings.prune, role));
         Ok(Prepared {
             swarm,
             stack: self,
@@ -168,6 +170,7 @@ impl Prepared<'_> {
             file.spec.is_some() && !self.observed.files.contains_key(&(file.kind, file.name.clone()))
         };
         self.plan.changes_services()
+            || self.files.is_none()
             || self.record().is_unfinished
             || self.deployment.files.iter().any(is_missing)
     }
@@ -207,15 +210,14 @@ impl Prepared<'_> {
     pub(crate) fn volume_effects(&self) -> Result<BTreeSet<Effect>, Failure> {
         let mut effects =
             volumes::effects(self.swarm, &self.deployment, &self.observed, &self.plan, self.settings.prune)?;
-        effects.retain(
-            |effect| !matches!(effect, Effect::StartsEmpty { volume } if self.files.seeded.contains(volume)),
-        );
+        let is_seeded = |volume: &str| self.files.iter().any(|files| files.seeded.contains(volume));
+        effects.retain(|effect| !matches!(effect, Effect::StartsEmpty { volume } if is_seeded(volume)));
         Ok(effects)
     }
 
     /// Waits until no other command deploys the stack.
     pub(crate) fn lock(&self) -> Result<Lock, Failure> {
-        Lock::take(self.swarm, &self.deployment.name, &self.record().salt)
+        Lock::take(self.swarm, &self.deployment.name)
     }
 
     /// Returns whether the stack's services and its record are still those that the plan was made for.
@@ -226,9 +228,8 @@ impl Prepared<'_> {
             own.map(|service| format!("{} {}", id_of(service), service["Version"])).collect()
         };
         let record = Record::read(self.swarm, stack)?;
-        let Record { owner, is_unfinished, salt, .. } = self.record();
-        let is_same_record =
-            record.owner == *owner && record.is_unfinished == *is_unfinished && record.salt == *salt;
+        let Record { owner, is_unfinished, .. } = self.record();
+        let is_same_record = record.owner == *owner && record.is_unfinished == *is_unfinished;
         Ok(is_same_record && versions(&self.swarm.services()?) == versions(&self.observed.services))
     }
 
@@ -241,17 +242,20 @@ impl Prepared<'_> {
         let images = Images::new(self.swarm.context, self.swarm.cluster, &manager);
         let mut services = image_services(&mut self.deployment, &self.observed, self.settings.resolve);
         images.build(&self.stack.arguments, &mut services)?;
-        self.observed = Observed::of(self.swarm, &self.deployment, self.record().clone())?;
+        self.observed = Observed::of(self.swarm, &self.deployment)?;
         self.plan = Plan::new(&self.deployment, &self.observed);
         Ok(())
     }
 
     /// Deploys the stack. After a failure, the services are as they were.
     pub(crate) fn perform(&mut self, lock: &Lock) -> Result<(), Failure> {
+        if !self.problems.is_empty() {
+            return Err(project::refusal(self.problems.clone()));
+        }
         self.build()?;
         let manager = self.swarm.manager();
         let images = Images::new(self.swarm.context, self.swarm.cluster, &manager);
-        self.files.send(|id, archive| images.store(id, archive))?;
+        self.files.iter().try_for_each(|files| files.send(|id, archive| images.store(id, archive)))?;
         let Self { swarm, deployment, observed, plan, settings, .. } = &*self;
         Rollout { swarm, lock, deployment, observed, plan, settings }.perform()
     }

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use compose_core::{Deployment, FileKind};
+use compose_core::{CONTENT_LABEL, Deployment, FileKind};
 use engine_client::{Error, Request};
 use http::StatusCode;
 use machine_control::failure::Failure;
@@ -19,15 +19,15 @@ pub(super) struct Observed {
     pub(super) tasks: Vec<Value>,
     /// The swarm's networks, by name.
     pub(super) networks: BTreeMap<String, Value>,
-    /// The configs and secrets that have a name of the deployment's.
+    /// All secrets, and the configs that have a name of the deployment's.
     pub(super) files: BTreeMap<(FileKind, String), Value>,
     pub(super) record: Record,
 }
 
 impl Observed {
-    pub(super) fn of(swarm: &Swarm<'_>, deployment: &Deployment, record: Record) -> Result<Self, Failure> {
+    pub(super) fn of(swarm: &Swarm<'_>, deployment: &Deployment) -> Result<Self, Failure> {
         let mut observed = Self {
-            record,
+            record: Record::read(swarm, &deployment.name)?,
             services: swarm.services()?,
             tasks: swarm.current_tasks(&deployment.name)?,
             ..Self::default()
@@ -48,7 +48,10 @@ impl Observed {
             let files = deployment.files.iter().filter(|file| file.kind == kind);
             let names: Vec<&str> = files.flat_map(|file| [file.name.as_str(), &file.plain_name]).collect();
             if !names.is_empty() {
-                let request = Request::get(format!("/{}s", kind.name())).with_filters(&[("names", &names)]);
+                let request = match kind {
+                    FileKind::Config => Request::get("/configs").with_filters(&[("names", &names)]),
+                    FileKind::Secret => Request::get("/secrets"),
+                };
                 observed.files.extend(
                     swarm.list(&request)?.into_iter().map(|it| ((kind, name_of(&it).to_owned()), it)),
                 );
@@ -66,26 +69,38 @@ impl Observed {
         tasks_of(&self.tasks, service)
     }
 
-    /// Returns the configs and secrets that services use under the names that `docker stack deploy` gives them, and
-    /// that have the wanted content. Naming them by their content would restart those services for nothing.
-    pub(super) fn reusable_files(
-        &self,
-        swarm: &Swarm<'_>,
-        deployment: &Deployment,
-    ) -> Result<Vec<(FileKind, String)>, Failure> {
+    /// Makes a deployment use the stack's existing configs and secrets that have the wanted content under another name:
+    /// a secret with an earlier salt, or an object of `docker stack deploy` that a service uses.
+    pub(super) fn reuse_files(&self, swarm: &Swarm<'_>, deployment: &mut Deployment) -> Result<(), Failure> {
         let own = self.services.iter().filter(|service| stack_of(service) == Some(&deployment.name));
         let used: BTreeSet<&str> = own.flat_map(|service| file_ids(&service["Spec"])).collect();
-        let mut reusable = Vec::new();
-        for file in deployment.files.iter().filter(|file| file.name != file.plain_name) {
-            let key = (file.kind, file.plain_name.clone());
-            let (Some(wanted), Some(stored)) = (&file.spec, self.files.get(&key)) else { continue };
-            let is_candidate =
-                used.contains(id_of(stored)) && stored["Spec"]["Templating"] == wanted["Templating"];
-            if is_candidate && has_content(swarm, file.kind, stored, &wanted["Data"])? {
-                reusable.push(key);
+        for index in 0..deployment.files.len() {
+            let file = &deployment.files[index];
+            let kind = file.kind;
+            let Some(wanted) = &file.spec else { continue };
+            let is_candidate = |stored: &&Value| {
+                let is_plain = name_of(stored) == file.plain_name && used.contains(id_of(stored));
+                let is_salted = kind == FileKind::Secret
+                    && stack_of(stored) == Some(&deployment.name)
+                    && stored["Spec"]["Labels"][CONTENT_LABEL] == file.plain_name;
+                (is_plain || is_salted) && stored["Spec"]["Templating"] == wanted["Templating"]
+            };
+            let of_kind = self.files.iter().filter(|((its, _), _)| *its == kind).map(|(_, stored)| stored);
+            let mut candidates: Vec<_> = of_kind.filter(is_candidate).collect();
+            candidates.sort_by_key(|stored| !used.contains(id_of(stored)));
+            let mut found = None;
+            for stored in candidates {
+                if has_content(swarm, kind, stored, &wanted["Data"])? {
+                    found = Some(name_of(stored));
+                    break;
+                }
+            }
+            if let Some(name) = found {
+                name.clone_into(&mut deployment.files[index].plain_name);
+                deployment.keep_plain_name(kind, name);
             }
         }
-        Ok(reusable)
+        Ok(())
     }
 }
 
@@ -100,17 +115,15 @@ pub(super) fn file_ids(spec: &Value) -> impl Iterator<Item = &str> {
     configs.chain(items(&container["Secrets"]).iter().map(|it| text(&it["SecretID"])))
 }
 
-/// A swarm never returns a secret, but it rejects an update with other content as invalid. This update names the version
-/// 0, so with the same content it fails as outdated, and never changes anything.
+/// A swarm never returns a secret, and returns a config only to administrators. But it rejects an update with other
+/// content as invalid. This update names the version 0, so with the same content it fails as outdated, and it never
+/// changes anything.
 fn has_content(swarm: &Swarm<'_>, kind: FileKind, stored: &Value, data: &Value) -> Result<bool, Failure> {
-    if kind == FileKind::Config {
-        return Ok(stored["Spec"]["Data"] == *data);
-    }
     let mut spec = stored["Spec"].clone();
     spec["Data"] = data.clone();
     let outdated = json!({ "ID": stored["ID"], "Version": { "Index": 0 } });
     let manager = swarm.manager();
-    match manager.try_send(&swarm::update("secret", &outdated, &spec))? {
+    match manager.try_send(&swarm::update(kind.name(), &outdated, &spec))? {
         Err(Error::Status(StatusCode::BAD_REQUEST, _)) => Ok(false),
         Err(Error::Status(_, message)) if message.contains("out of sequence") => Ok(true),
         Err(error) => Err(manager.failure(&error)),

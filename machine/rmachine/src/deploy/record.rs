@@ -23,6 +23,8 @@ use super::swarm::{self, Swarm, id_of, name_of, stack_of, text};
 use crate::manager::Manager;
 
 const LABEL: &str = "rmachine.deployment";
+/// The word "record" in base64, because a config cannot be empty.
+const CONTENT: &str = "cmVjb3Jk";
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(5);
 const EXPIRY: Duration = Duration::from_secs(30);
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -50,10 +52,6 @@ pub(crate) struct Record {
     pub(crate) is_unfinished: bool,
     /// The services that the unfinished deployment has updated.
     pub(super) updated: Vec<Updated>,
-    /// The config's content, which the role `read` cannot see. It goes into the digests that name the stack's secrets,
-    /// so that a name does not confirm a guessed password.
-    #[serde(skip)]
-    pub(super) salt: String,
     /// The user and the workstation that hold the lock, or empty.
     holder: String,
     /// The random id of the command that holds the lock.
@@ -85,23 +83,18 @@ impl Record {
 
     /// A damaged record counts as empty, and the next deployment replaces it.
     fn in_config(config: &Value) -> Self {
-        let record = serde_json::from_str(text(&config["Spec"]["Labels"][LABEL])).unwrap_or_default();
-        Self { salt: text(&config["Spec"]["Data"]).to_owned(), ..record }
+        serde_json::from_str(text(&config["Spec"]["Labels"][LABEL])).unwrap_or_default()
     }
 
     fn request(&self, stack: &str, config: Option<&Value>) -> Request {
         let labels = json!({ NAMESPACE_LABEL: stack, LABEL: json!(self).to_string() });
-        let spec = json!({ "Name": config_name(stack), "Labels": labels, "Data": self.salt });
-        match config {
-            Some(config) => swarm::update("config", config, &spec),
-            None => swarm::creation("config", &spec),
+        let mut spec = json!({ "Name": config_name(stack), "Labels": labels });
+        if let Some(config) = config {
+            return swarm::update("config", config, &spec);
         }
+        spec["Data"] = CONTENT.into();
+        swarm::creation("config", &spec)
     }
-}
-
-/// Returns a random salt, which is also valid base64.
-pub(crate) fn new_salt() -> String {
-    Uuid::new_v4().simple().to_string()
 }
 
 fn config_name(stack: &str) -> String {
@@ -135,11 +128,11 @@ struct Claim {
 }
 
 impl Lock {
-    /// Waits until no other command deploys the stack. A stack without a record gets this `salt`.
-    pub(crate) fn take(swarm: &Swarm<'_>, stack: &str, salt: &str) -> Result<Self, Failure> {
+    /// Waits until no other command deploys the stack.
+    pub(crate) fn take(swarm: &Swarm<'_>, stack: &str) -> Result<Self, Failure> {
         let token = Uuid::new_v4().simple().to_string();
         let claim = Arc::new(Claim { stack: stack.to_owned(), token, writing: Mutex::new(()) });
-        claim.acquire(swarm, salt)?;
+        claim.acquire(swarm)?;
         let (stop, stopped) = mpsc::channel();
         let context = swarm.context.uninterrupted();
         let cluster = swarm.cluster.clone();
@@ -184,16 +177,14 @@ impl Drop for Lock {
 }
 
 impl Claim {
-    fn acquire(&self, swarm: &Swarm<'_>, salt: &str) -> Result<(), Failure> {
+    fn acquire(&self, swarm: &Swarm<'_>) -> Result<(), Failure> {
         let stack = &self.stack;
         let began = Instant::now();
         let mut seen: Option<(Value, Instant)> = None;
         let mut refusals = 0;
         while began.elapsed() < WAIT_TIMEOUT {
             let config = fetch(swarm, stack)?;
-            let record = config
-                .as_ref()
-                .map_or_else(|| Record { salt: salt.to_owned(), ..Record::default() }, Record::in_config);
+            let record = config.as_ref().map(Record::in_config).unwrap_or_default();
             if record.token == self.token {
                 return Ok(());
             }

@@ -19,7 +19,7 @@ use super::input::Input;
 use super::observe::ANSWER_TIMEOUT;
 use crate::deploy::images::Resolve;
 use crate::deploy::project::{self, INSTALL_HINT, Project, ReadError};
-use crate::deploy::record::{self, Lock, Owner, Record};
+use crate::deploy::record::{Lock, Owner, Record};
 use crate::deploy::swarm::{Swarm, name_of, stack_of};
 use crate::deploy::{self, Settings, addresses};
 use crate::manager::Manager;
@@ -285,11 +285,8 @@ fn volumes_of(spec: &Value) -> BTreeSet<&str> {
 pub(super) fn deploy(run: &Run<'_>, name: &str) -> Result<(), Failure> {
     let stack = find(run, name).expect("only the file's stacks are deployed");
     let swarm = swarm(run)?;
-    let lock = Lock::take(&swarm, name, &record::new_salt())?;
+    let lock = Lock::take(&swarm, name)?;
     let mut prepared = stack.source.prepare(&swarm, stack.settings(run))?;
-    if !prepared.problems.is_empty() {
-        return Err(project::refusal(prepared.problems));
-    }
     prepared.perform(&lock)?;
     stack.has_its_builds.store(true, Ordering::Relaxed);
     failure::warn(addresses::report(&swarm, name).map(drop));
@@ -298,7 +295,7 @@ pub(super) fn deploy(run: &Run<'_>, name: &str) -> Result<(), Failure> {
 
 pub(super) fn remove(run: &Run<'_>, name: &str) -> Result<(), Failure> {
     let swarm = swarm(run)?;
-    let _lock = Lock::take(&swarm, name, &record::new_salt())?;
+    let _lock = Lock::take(&swarm, name)?;
     swarm.manager().docker(run.context, &["stack", "rm", "--detach=false", "--", name], run.timeout)?;
     forget_digest(run, name)
 }
