@@ -102,7 +102,7 @@ fn stacks_and_units_follow_their_files() {
     assert_eq!(services(), "shop_extra=1/1 shop_web=1/1");
 
     cloud.ok("cd git; sed -i s/900/901/ web@.service; sed -i /extra/d compose.yaml");
-    let output = apply(&cloud, "", "update unit web@.service; update unit web@1.service; update stack shop");
+    let output = apply(&cloud, "", "update unit web@.service; update unit web@1.service");
     assert!(output.contains("`--prune` would remove service shop_extra"), "{output}");
     assert!(cloud.ok("rmachine fleetctl cat web@2.service").contains("901"));
     apply(&cloud, "--prune", "remove service shop_extra");

@@ -6,6 +6,7 @@ mod apply;
 mod backups;
 mod claims;
 mod computers;
+mod deploy;
 mod drains;
 mod guides;
 mod hetzner;

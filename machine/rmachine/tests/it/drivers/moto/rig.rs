@@ -80,6 +80,19 @@ impl Cloud {
         std::fs::copy(program, self.path("tools").join(name)).unwrap();
     }
 
+    /// Gives the workstation Docker's client with its plugins Compose and buildx.
+    pub(super) fn add_compose(&self) {
+        self.add_tool("docker-current", "docker");
+        let client = test_kit::installed("docker-current").and_then(|link| link.canonicalize().ok()).unwrap();
+        let plugins = client.with_file_name("cli-plugins");
+        self.ok("mkdir -p .docker/cli-plugins");
+        self.configure(&format!(
+            "mount --bind -o ro {} {}",
+            plugins.display(),
+            self.path("home/.docker/cli-plugins").display()
+        ));
+    }
+
     /// Creates the cluster `prod` with these flags and names, and gives the workstation Docker's client.
     pub(super) fn create_prod(&self, machines: &str) {
         self.add_tool("docker-current", "docker");

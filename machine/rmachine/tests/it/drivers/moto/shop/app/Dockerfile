@@ -1,0 +1,2 @@
+FROM runtime
+COPY . /app
