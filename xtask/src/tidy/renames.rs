@@ -21,6 +21,7 @@ const ALLOWED: &[&str] = &[
     "engine/engine-shim/src/log.rs",
     "fleetd/cluster/swarm-node/src/restore/pending.rs",
     "fleetd/kubernetes/kube-addons/src/volumes/directories.rs",
+    "fleetd/swarm/swarm-agent/src/volumes/claims.rs",
     "kv/kv-store/src/redb_store.rs",
     "kv/kvd/src/logging/rotation.rs",
     "kv/kv-server/src/restore.rs",

@@ -14,6 +14,7 @@ const DATABASE: &str = "apiVersion: apps/v1
 kind: StatefulSet
 metadata: {name: db}
 spec:
+  serviceName: db
   selector: {matchLabels: {app: db}}
   template:
     metadata: {labels: {app: db}}
@@ -82,7 +83,7 @@ fn a_claim_is_backed_up_restored_and_moved() {
 fn a_claim_survives_the_loss_of_its_server_and_of_everything() {
     let Some(cloud) = start() else { return };
     back_up(&cloud, "first");
-    cloud.ok("rmachine kill b");
+    super::kubernetes::terminate(&cloud, "b");
     cloud.eventually("rmachine volume ls | grep 'data-db-0 .*unreachable'");
     cloud.prints("rmachine rm -y b", &format!("Restored {DATA} on a"));
     pod_reads(&cloud, "a", "first");

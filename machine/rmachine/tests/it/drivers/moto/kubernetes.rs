@@ -149,7 +149,7 @@ pub(super) fn add_tools(cloud: &Cloud) {
     ));
 }
 
-fn terminate(cloud: &Cloud, name: &str) {
+pub(super) fn terminate(cloud: &Cloud, name: &str) {
     let id = cloud.ok(&format!("rmachine inspect -f {{{{.Driver.ProviderId}}}} {name}"));
     cloud.ec2(&format!("TerminateInstances&InstanceId.1={id}"), "name");
 }
