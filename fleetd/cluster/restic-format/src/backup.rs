@@ -1,65 +1,78 @@
-//! Stores a directory that nothing writes to as a snapshot.
+//! Stores a directory as a snapshot, in passes that each read only what has changed since the pass before.
 //!
-//! A tree holds nothing that differs between two copies of a directory, such as inode numbers and times of access. A
-//! backup of a new copy therefore uploads only the chunks and trees that have changed.
+//! The first pass compares the directory with its previous snapshot. The caller decides when a pass has seen one instant:
+//! either it found no change, or nothing could write meanwhile.
 
-use std::collections::{HashMap, HashSet};
-use std::ffi::{OsStr, OsString};
-use std::fs::{self, File, Metadata};
-use std::io::{self, Read as _, Seek as _, SeekFrom};
-use std::os::unix::ffi::{OsStrExt as _, OsStringExt as _};
-use std::os::unix::fs::MetadataExt as _;
-use std::path::Path;
+use std::collections::HashSet;
+use std::os::fd::OwnedFd;
+use std::path::{Path, PathBuf};
 
-use rustix::fs::FileType;
-use rustix::io::Errno;
+use rustix::fs::{Mode, OFlags};
 use time::OffsetDateTime;
 
-use crate::chunker::{Chunker, MAX_CHUNK};
-use crate::crypto::Base64;
-use crate::directory::{Directory, MAX_DEPTH};
-use crate::error::{Result, could_not};
+use crate::catalog::{Entry, Listing};
+use crate::chunks::{Chunks, Known};
+use crate::error::{Error, Result, could_not};
 use crate::index::{BlobKind, Index};
 use crate::lock::Lock;
-use crate::pack::Packer;
-use crate::repository::{Kind, to_json};
+use crate::pack::{Packer, Payload};
+use crate::repository::Kind;
+use crate::scan::scan;
 use crate::snapshot::{Summary, TOP};
-use crate::tree::{self, Attribute, Node, NodeKind, Tree};
-use crate::{Id, Snapshot, Writer};
+use crate::staged::Staged;
+use crate::{Id, Pass, Snapshot, Writer, check};
 
-/// The kernel's limit for an extended attribute's value, and for the list of their names.
-const MAX_ATTRIBUTE: usize = 64 << 10;
-/// The range of seconds since 1970 that RFC 3339 can express.
-const EARLIEST: i64 = -62_135_596_800;
-const LATEST: i64 = 253_402_300_799;
+const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
+
+/// A backup that is under way. It cannot be finished after one of its methods has failed.
+pub struct Draft<'a> {
+    lock: Lock<'a>,
+    directory: PathBuf,
+    /// The [`Summary::source`] of the directory.
+    source: String,
+    known: Known,
+    top: Entry,
+    staged: Vec<Staged>,
+    /// The totals of the last pass, if that has read every entry while the entry did not change.
+    summary: Option<Summary>,
+}
 
 impl Writer<'_> {
-    /// Backs up `directory`, which holds the data of the instant `time`.
+    /// Backs up a `directory` that nothing writes to, and that holds the data of the instant `time`.
     pub fn back_up(&self, directory: &Path, time: OffsetDateTime, tags: Vec<String>) -> Result<Snapshot> {
+        let mut draft = self.begin(directory)?;
+        draft.upload_changes()?;
+        draft.finish(time, tags)
+    }
+
+    /// Begins a backup of a directory that may be in use.
+    pub fn begin(&self, directory: &Path) -> Result<Draft<'_>> {
         let repository = self.repository;
+        let source = open(directory)?.1;
         let lock = self.lock(false)?;
-        let index = Index::load(repository)?;
-        let (tree, summary) = Packer::run(repository, |packer| {
-            let mut archiver = Archiver {
-                lock: &lock,
-                index: &index,
-                packer,
-                chunker: Chunker::new(repository.key.derive(b"chunker")),
-                added: HashSet::new(),
-                linked: HashMap::new(),
-                hole: None,
-                attribute_buffer: vec![0; MAX_ATTRIBUTE],
-                summary: Summary::default(),
-            };
-            let top = archiver.save_entry(directory, Path::new(TOP), 0)?;
-            Ok((archiver.save_tree(vec![top])?, archiver.summary))
-        })?;
-        let paths = vec![format!("/{TOP}")];
-        let mut snapshot =
-            Snapshot { id: Id::default(), time, tree, paths, writer: self.name.into(), tags, summary };
-        lock.check()?;
-        snapshot.id = repository.write_document(Kind::Snapshot, &snapshot)?;
-        Ok(snapshot)
+        let mut index = Index::load(repository)?;
+        let parent = repository.snapshots()?.into_iter().rfind(|it| it.summary.source == source);
+        let top = match parent.map(|parent| Listing::load(repository, &lock, &index, parent.tree)).transpose()
+        {
+            Ok(root) => root.and_then(|mut root| root.entries.pop()),
+            Err(error @ Error::Damaged(_)) => {
+                tracing::warn!(%error, "the previous backup is not used");
+                // The new snapshot must not refer to the damaged trees.
+                check::replace_damaged(&lock, &index, &index.packs_of(BlobKind::Tree))?;
+                index = Index::load(repository)?;
+                None
+            }
+            Err(error) => return Err(error),
+        };
+        Ok(Draft {
+            lock,
+            directory: directory.to_owned(),
+            source,
+            known: Known::new(index),
+            top: top.unwrap_or_else(|| Entry::new(TOP.as_bytes().into())),
+            staged: Vec::new(),
+            summary: None,
+        })
     }
 
     /// Adds a snapshot of this writer that has the data and tags of the snapshot `id`, and a new time.
@@ -71,191 +84,59 @@ impl Writer<'_> {
     }
 }
 
-/// A file with several hard links.
-struct Linked {
-    /// Stands for its inode in the trees.
-    number: u64,
-    content: Option<Vec<Id>>,
-}
+impl Draft<'_> {
+    /// Makes a pass that uploads the new chunks as it finds them.
+    pub fn upload_changes(&mut self) -> Result<Pass> {
+        let mut staged = std::mem::take(&mut self.staged);
+        self.summary = None;
+        let (pass, summary) = Packer::run(self.lock.repository(), |packer| {
+            staged.drain(..).try_for_each(|staged| staged.upload(&self.lock, packer))?;
+            self.scan(&mut |id, chunk| packer.add(BlobKind::Data, id, Payload::Plain(chunk.to_vec())))
+        })?;
+        self.summary = (pass.unsettled == 0).then_some(summary);
+        Ok(pass)
+    }
 
-struct Archiver<'a, 'b> {
-    lock: &'a Lock<'a>,
-    index: &'a Index,
-    packer: &'a mut Packer<'b>,
-    chunker: Chunker,
-    added: HashSet<(BlobKind, Id)>,
-    /// By inode.
-    linked: HashMap<u64, Linked>,
-    /// The id of a chunk that has only zeros, once it is saved.
-    hole: Option<Id>,
-    attribute_buffer: Vec<u8>,
-    summary: Summary,
-}
+    /// Makes a pass that keeps the new chunks in the directory `staging`, until the next upload.
+    pub fn stage_changes(&mut self, staging: &Path) -> Result<Pass> {
+        self.summary = None;
+        let mut staged = Staged::new(staging)?;
+        let (pass, summary) = self.scan(&mut |id, chunk| staged.add(id, chunk))?;
+        self.staged.push(staged);
+        self.summary = (pass.unsettled == 0).then_some(summary);
+        Ok(pass)
+    }
 
-impl Archiver<'_, '_> {
-    /// Saves the entry at `path`. `shown` is its path within the snapshot.
-    fn save_entry(&mut self, path: &Path, shown: &Path, depth: usize) -> Result<Node> {
-        self.lock.check()?;
-        let metadata = fs::symlink_metadata(path).map_err(could_not("read", shown))?;
-        let name = shown.file_name().unwrap_or_default();
-        let mut node = self.describe(path, name, &metadata).map_err(could_not("read", shown))?;
-        let is_linked = node.kind != NodeKind::Dir && metadata.nlink() > 1;
-        if is_linked {
-            node.links = metadata.nlink();
-            if let Some(linked) = self.linked.get(&metadata.ino()) {
-                return Ok(Node { inode: linked.number, content: linked.content.clone(), ..node });
-            }
+    /// Keeps the repository locked. Call this every few minutes while no pass runs.
+    pub fn keep_alive(&self) -> Result<()> {
+        self.lock.check()
+    }
+
+    /// Stores the snapshot of what the last pass has seen, which was the data of the instant `time`.
+    pub fn finish(self, time: OffsetDateTime, tags: Vec<String>) -> Result<Snapshot> {
+        let Self { lock, source, known, top, staged, summary, .. } = self;
+        let summary = Summary { source, ..summary.ok_or(Error::Changed)? };
+        let tree = Packer::run(lock.repository(), |packer| {
+            staged.into_iter().try_for_each(|staged| staged.upload(&lock, packer))?;
+            Listing { entries: vec![top], tree: None }.save(&lock, &known.index, &mut HashSet::new(), packer)
+        })?;
+        Snapshot::write(&lock, TOP, tree, time, tags, summary)
+    }
+
+    fn scan(&mut self, output: &mut dyn FnMut(Id, &[u8]) -> Result<()>) -> Result<(Pass, Summary)> {
+        let (directory, source) = open(&self.directory)?;
+        if source != self.source {
+            return Err(Error::Changed);
         }
-        match node.kind {
-            NodeKind::Dir => node.subtree = Some(self.save_directory(path, shown, depth)?),
-            NodeKind::File => node.content = Some(self.save_file(path, shown, &metadata)?),
-            _ => {}
-        }
-        self.summary.total_bytes_allocated += metadata.blocks() * 512;
-        if is_linked {
-            node.inode = self.linked.len() as u64 + 1;
-            self.linked.insert(metadata.ino(), Linked { number: node.inode, content: node.content.clone() });
-        }
-        Ok(node)
-    }
-
-    fn describe(&mut self, path: &Path, name: &OsStr, metadata: &Metadata) -> io::Result<Node> {
-        let kind = match FileType::from_raw_mode(metadata.mode()) {
-            FileType::RegularFile => NodeKind::File,
-            FileType::Directory => NodeKind::Dir,
-            FileType::Symlink => NodeKind::Symlink,
-            FileType::BlockDevice => NodeKind::Dev,
-            FileType::CharacterDevice => NodeKind::Chardev,
-            FileType::Fifo => NodeKind::Fifo,
-            FileType::Socket => NodeKind::Socket,
-            FileType::Unknown => return Err(io::Error::other("its type is unknown")),
-        };
-        let mtime = OffsetDateTime::UNIX_EPOCH
-            + time::Duration::seconds(metadata.mtime().clamp(EARLIEST, LATEST))
-            + time::Duration::nanoseconds(metadata.mtime_nsec());
-        let target =
-            if kind == NodeKind::Symlink { fs::read_link(path)?.into_os_string() } else { OsString::new() };
-        Ok(Node {
-            name: tree::escape(name.as_bytes()),
-            kind,
-            mode: tree::go_mode(kind, metadata.mode()),
-            mtime,
-            atime: mtime,
-            uid: metadata.uid(),
-            gid: metadata.gid(),
-            links: 0,
-            inode: 0,
-            device_id: 0,
-            size: if kind == NodeKind::File { metadata.len() } else { 0 },
-            linktarget: target.to_string_lossy().into_owned(),
-            linktarget_raw: target.into_string().err().map(|raw| Base64(raw.into_vec())),
-            extended_attributes: self.attributes(path)?,
-            device: metadata.rdev(),
-            content: None,
-            subtree: None,
-        })
-    }
-
-    /// Reads the extended attributes, which include ACLs.
-    fn attributes(&mut self, path: &Path) -> io::Result<Vec<Attribute>> {
-        let buffer = &mut self.attribute_buffer;
-        let length = match rustix::fs::llistxattr(path, &mut buffer[..]) {
-            Err(Errno::NOTSUP) => 0,
-            length => length?,
-        };
-        let list = String::from_utf8(buffer[..length].to_vec())
-            .map_err(|_| io::Error::other("the name of one of its extended attributes is not UTF-8"))?;
-        let mut names: Vec<&str> = list.split_terminator('\0').collect();
-        names.sort_unstable();
-        let read = |name: &str| {
-            let length = rustix::fs::lgetxattr(path, name, &mut buffer[..])?;
-            Ok(Attribute { name: name.to_owned(), value: Base64(buffer[..length].to_vec()) })
-        };
-        names.into_iter().map(read).collect()
-    }
-
-    fn save_directory(&mut self, path: &Path, shown: &Path, depth: usize) -> Result<Id> {
-        let open = || -> io::Result<(Directory, Vec<OsString>)> {
-            if depth > MAX_DEPTH {
-                return Err(io::Error::other(format!("it is more than {MAX_DEPTH} directories deep")));
-            }
-            let names = fs::read_dir(path)?.map(|entry| Ok(entry?.file_name())).collect::<io::Result<_>>()?;
-            Ok((Directory::open(path)?, names))
-        };
-        let (directory, mut names) = open().map_err(could_not("read", shown))?;
-        names.sort_unstable();
-        let mut nodes = Vec::with_capacity(names.len());
-        for name in names {
-            nodes.push(self.save_entry(&directory.entry(&name), &shown.join(&name), depth + 1)?);
-        }
-        self.save_tree(nodes)
-    }
-
-    fn save_tree(&mut self, nodes: Vec<Node>) -> Result<Id> {
-        let mut json = to_json(&Tree { nodes });
-        json.push(b'\n');
-        self.save_blob(BlobKind::Tree, &json)
-    }
-
-    fn save_file(&mut self, path: &Path, shown: &Path, metadata: &Metadata) -> Result<Vec<Id>> {
-        let size = metadata.len();
-        let is_sparse = metadata.blocks() * 512 < size;
-        let mut file = File::open(path).map_err(could_not("read", shown))?;
-        let mut content = Vec::new();
-        // The buffer holds the bytes that begin at `position`.
-        let mut buffer = Vec::with_capacity(size.min(MAX_CHUNK as u64) as usize);
-        let mut position = 0;
-        while position < size {
-            self.lock.check()?;
-            if is_sparse
-                && hole_at(&file, position, size).map_err(could_not("read", shown))? >= MAX_CHUNK as u64
-            {
-                content.push(self.save_hole()?);
-                buffer.clear();
-                position += MAX_CHUNK as u64;
-                continue;
-            }
-            fill(&mut buffer, &mut file, position, size).map_err(could_not("read", shown))?;
-            let length = self.chunker.cut(&buffer);
-            content.push(self.save_blob(BlobKind::Data, &buffer[..length])?);
-            buffer.drain(..length);
-            position += length as u64;
-        }
-        self.summary.total_files_processed += 1;
-        self.summary.total_bytes_processed += size;
-        Ok(content)
-    }
-
-    fn save_hole(&mut self) -> Result<Id> {
-        let id = match self.hole {
-            Some(id) => id,
-            None => self.save_blob(BlobKind::Data, &vec![0; MAX_CHUNK])?,
-        };
-        Ok(*self.hole.insert(id))
-    }
-
-    fn save_blob(&mut self, kind: BlobKind, bytes: &[u8]) -> Result<Id> {
-        let id = Id::of(bytes);
-        if !self.index.contains(kind, id) && self.added.insert((kind, id)) {
-            self.packer.add(kind, id, bytes)?;
-        }
-        Ok(id)
+        scan(&directory, &mut self.top, &mut Chunks::new(&self.lock, &mut self.known, output))
     }
 }
 
-/// Returns the length of the hole that begins at `position`.
-fn hole_at(file: &File, position: u64, size: u64) -> io::Result<u64> {
-    match rustix::fs::seek(file, rustix::fs::SeekFrom::Data(position)) {
-        Err(Errno::NXIO) => Ok(size - position),
-        data => Ok(data? - position),
-    }
-}
-
-/// Extends the buffer to the largest chunk that can begin at `position`.
-fn fill(buffer: &mut Vec<u8>, file: &mut File, position: u64, size: u64) -> io::Result<()> {
-    let wanted = (size - position).min(MAX_CHUNK as u64);
-    let present = buffer.len() as u64;
-    file.seek(SeekFrom::Start(position + present))?;
-    file.take(wanted - present).read_to_end(buffer)?;
-    if buffer.len() as u64 == wanted { Ok(()) } else { Err(io::Error::other("it changed during the backup")) }
+/// Opens a directory, and returns it with its [`Summary::source`].
+fn open(path: &Path) -> Result<(OwnedFd, String)> {
+    let directory = rustix::fs::open(path, OFlags::DIRECTORY | OFlags::CLOEXEC, Mode::empty());
+    let directory = directory.map_err(could_not("open", path))?;
+    let status = rustix::fs::fstat(&directory).map_err(could_not("open", path))?;
+    let boot = std::fs::read_to_string(BOOT_ID).map_err(could_not("read", Path::new(BOOT_ID)))?;
+    Ok((directory, format!("{}/{}/{}", boot.trim(), status.st_dev, status.st_ino)))
 }

@@ -13,6 +13,8 @@ use crate::error::{Result, damaged};
 
 const NONCE: usize = 16;
 const TAG: usize = 16;
+/// The bytes that sealing adds.
+pub(crate) const OVERHEAD: usize = NONCE + TAG;
 /// The limit for the product of scrypt's parameters. It allows 512 MiB, and several times the work that restic chooses.
 const MAX_COST: u64 = 1 << 22;
 

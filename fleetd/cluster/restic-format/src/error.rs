@@ -23,10 +23,18 @@ pub enum Error {
     /// Another program pruned the repository while it was read. Another attempt can succeed.
     #[error("the backups were pruned meanwhile")]
     Pruned,
-    #[error("the backups are locked by `{0}`")]
+    #[error(
+        "a program on `{0}` has locked the backups; if it was interrupted, its lock ends within seven minutes"
+    )]
     Locked(String),
     #[error("the lock on the backups has expired, because the work stalled or the clock jumped")]
     LockExpired,
+    #[error("the files changed while they were read")]
+    Changed,
+    #[error("the disk is too full for the data that changed during the backup; delete something there")]
+    DiskFull,
+    #[error("it has too many files for this machine's memory; a million files need a machine with 1 GiB")]
+    TooManyFiles,
     #[error("could not {action} {}", path.display())]
     File { action: &'static str, path: PathBuf, source: io::Error },
 }

@@ -1,9 +1,10 @@
 //! The index, which says where each blob is.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use crate::crypto::OVERHEAD;
 use crate::error::{Error, Result, damaged};
 use crate::repository::Kind;
 use crate::{Id, Repository};
@@ -33,6 +34,10 @@ impl Blob {
     pub(crate) fn end(&self) -> u64 {
         u64::from(self.offset) + u64::from(self.length)
     }
+
+    pub(crate) fn plain_length(&self) -> u32 {
+        self.uncompressed_length.unwrap_or(self.length.saturating_sub(OVERHEAD as u32))
+    }
 }
 
 #[derive(Clone, Serialize, Deserialize)]
@@ -56,8 +61,8 @@ pub(crate) struct Index {
     pub(crate) stored_packs: BTreeMap<Id, u64>,
     /// The first damage that was found in an index file, or in the size of a pack.
     pub(crate) damage: Option<String>,
-    /// Each blob's position in `packs`, and in that pack's blobs.
-    positions: HashMap<(BlobKind, Id), (u32, u32)>,
+    /// The [`prefix`] of each blob's id, its position in `packs`, and its position in that pack. The list is sorted.
+    positions: Vec<(u64, u32, u32)>,
 }
 
 impl Index {
@@ -67,7 +72,12 @@ impl Index {
         repository.read_documents::<IndexFile>(Kind::Index, |id, read| {
             index.files.push(id);
             match read {
-                Ok(Some(file)) => packs.extend(file.packs.into_iter().map(|pack| (pack.id, pack))),
+                Ok(Some(file)) => {
+                    for mut pack in file.packs {
+                        pack.blobs.shrink_to_fit();
+                        packs.insert(pack.id, pack);
+                    }
+                }
                 Ok(None) => return Err(Error::Pruned),
                 Err(Error::Damaged(damage)) => index.damage = index.damage.take().or(Some(damage)),
                 Err(error) => return Err(error),
@@ -84,26 +94,44 @@ impl Index {
                 None => {}
             }
         }
+        index.positions.sort_unstable();
         Ok(index)
     }
 
     fn add(&mut self, pack: Pack) {
         for (position, blob) in (0..).zip(&pack.blobs) {
-            self.positions.entry((blob.kind, blob.id)).or_insert((self.packs.len() as u32, position));
+            self.positions.push((prefix(blob.id), self.packs.len() as u32, position));
         }
         self.packs.push(pack);
     }
 
-    pub(crate) fn contains(&self, kind: BlobKind, id: Id) -> bool {
-        self.positions.contains_key(&(kind, id))
+    /// Returns the pack of a blob, and the blob's place in it.
+    pub(crate) fn get(&self, kind: BlobKind, id: Id) -> Option<(Id, Blob)> {
+        let start = self.positions.partition_point(|(other, ..)| *other < prefix(id));
+        let candidates = self.positions[start..].iter().take_while(|(other, ..)| *other == prefix(id));
+        let mut blobs = candidates.map(|&(_, pack, position)| {
+            let pack = &self.packs[pack as usize];
+            (pack.id, pack.blobs[position as usize])
+        });
+        blobs.find(|(_, blob)| blob.id == id && blob.kind == kind)
     }
 
-    /// Returns the pack of a blob that a snapshot needs, and the blob's place in it.
-    pub(crate) fn find(&self, kind: BlobKind, id: Id) -> Result<(Id, Blob)> {
-        let Some(&(pack, position)) = self.positions.get(&(kind, id)) else {
-            return Err(damaged(self.damage.clone().unwrap_or_else(|| format!("its blob {id} is missing"))));
-        };
-        let pack = &self.packs[pack as usize];
-        Ok((pack.id, pack.blobs[position as usize]))
+    pub(crate) fn contains(&self, kind: BlobKind, id: Id) -> bool {
+        self.get(kind, id).is_some()
     }
+
+    /// Like [`Index::get`], for a blob that a snapshot needs.
+    pub(crate) fn find(&self, kind: BlobKind, id: Id) -> Result<(Id, Blob)> {
+        self.get(kind, id).ok_or_else(|| {
+            damaged(self.damage.clone().unwrap_or_else(|| format!("the bucket has lost its blob {id}")))
+        })
+    }
+
+    pub(crate) fn packs_of(&self, kind: BlobKind) -> Vec<&Pack> {
+        self.packs.iter().filter(|pack| pack.blobs.first().is_some_and(|blob| blob.kind == kind)).collect()
+    }
+}
+
+fn prefix(id: Id) -> u64 {
+    u64::from_be_bytes(*id.0.first_chunk().expect("an id has 32 bytes"))
 }

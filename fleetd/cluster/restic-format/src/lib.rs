@@ -15,9 +15,13 @@
 //! which a static glibc lacks, and does not take restic's locks.
 
 mod backup;
+mod catalog;
+mod check;
 mod chunker;
+mod chunks;
 mod crypto;
 mod directory;
+mod dump;
 mod error;
 mod id;
 mod index;
@@ -26,11 +30,16 @@ mod pack;
 mod prune;
 mod repository;
 mod restore;
+mod scan;
 mod snapshot;
+mod staged;
 mod tree;
 
+pub use backup::Draft;
+pub use dump::{DUMP_FILE, RECIPE_FILE};
 pub use error::{Error, Result};
 pub use id::Id;
 pub use lock::Writer;
 pub use repository::{MAX_OBJECT, Repository, Storage};
+pub use scan::Pass;
 pub use snapshot::Snapshot;

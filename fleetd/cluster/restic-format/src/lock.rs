@@ -16,6 +16,9 @@ use crate::{Id, Repository};
 /// The age at which restic considers a lock abandoned.
 const STALE: Duration = Duration::from_mins(30);
 const RENEWAL: Duration = Duration::from_mins(5);
+/// The age from which a lock no longer holds up a backup, because its owner has missed a renewal. If the owner does still
+/// prune, it can harm only the new snapshot, and a check finds that. Our own prune waits until the lock is [`STALE`].
+const UNRENEWED: Duration = Duration::from_mins(7);
 /// The age at which a lock is not relied on any more. The rest of [`STALE`] allows for clocks that differ.
 const EXPIRY: Duration = Duration::from_mins(22);
 
@@ -51,7 +54,9 @@ impl<'a> Writer<'a> {
             Ok(Some(other)) if other.hostname == self.name || now - other.time > STALE => {
                 storage.delete(&Kind::Lock.path(id))
             }
-            Ok(Some(other)) if exclusive || other.exclusive => Err(Error::Locked(other.hostname)),
+            Ok(Some(other)) if exclusive || other.exclusive && now - other.time < UNRENEWED => {
+                Err(Error::Locked(other.hostname))
+            }
             // Its owner may just have replaced it with one that the listing does not have.
             Ok(None) if exclusive => Err(Error::Locked("another program".into())),
             Ok(_) => Ok(()),
@@ -77,7 +82,15 @@ pub(crate) struct Lock<'a> {
     written: Cell<(Id, OffsetDateTime)>,
 }
 
-impl Lock<'_> {
+impl<'a> Lock<'a> {
+    pub(crate) fn repository(&self) -> &'a Repository<'a> {
+        self.writer.repository
+    }
+
+    pub(crate) fn writer_name(&self) -> &'a str {
+        self.writer.name
+    }
+
     /// Renews the lock if that is due. Fails if the work must not continue.
     pub(crate) fn check(&self) -> Result<()> {
         (self.writer.check)()?;
@@ -99,5 +112,61 @@ impl Drop for Lock<'_> {
         if let Err(error) = self.writer.repository.storage.delete(&Kind::Lock.path(self.written.get().0)) {
             tracing::info!(%error, "a lock stays until the next backup");
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+    use std::ops::Range;
+    use std::sync::Mutex;
+
+    use super::*;
+    use crate::Storage;
+
+    #[derive(Default)]
+    struct Memory(Mutex<BTreeMap<String, Vec<u8>>>);
+
+    impl Storage for Memory {
+        fn list(&self, directory: &str) -> Result<Vec<(String, u64)>> {
+            let objects = self.0.lock().unwrap();
+            Ok(objects
+                .keys()
+                .filter(|path| path.starts_with(directory))
+                .map(|path| (path.clone(), 0))
+                .collect())
+        }
+
+        fn read(&self, path: &str, _: Option<Range<u64>>) -> Result<Option<Vec<u8>>> {
+            Ok(self.0.lock().unwrap().get(path).cloned())
+        }
+
+        fn write(&self, path: &str, bytes: Vec<u8>) -> Result<()> {
+            self.0.lock().unwrap().insert(path.to_owned(), bytes);
+            Ok(())
+        }
+
+        fn delete(&self, path: &str) -> Result<()> {
+            self.0.lock().unwrap().remove(path);
+            Ok(())
+        }
+    }
+
+    #[test]
+    fn the_lock_of_an_interrupted_restic_ends_by_itself() {
+        // Returns whether a backup and a prune may begin, and how many locks are left.
+        let after = |minutes| {
+            let storage = Memory::default();
+            let repository = Repository::create(&storage, "password").unwrap();
+            let time = OffsetDateTime::now_utc() - Duration::from_mins(minutes);
+            let abandoned = LockFile { time, exclusive: true, hostname: "laptop".into() };
+            repository.write_document(Kind::Lock, &abandoned).unwrap();
+            let writer = Writer::new(&repository, "cluster", &|| Ok(()));
+            let may_begin = [false, true].map(|exclusive| writer.lock(exclusive).is_ok());
+            (may_begin, storage.list("locks").unwrap().len())
+        };
+        assert_eq!(after(6), ([false, false], 1));
+        assert_eq!(after(8), ([true, false], 1));
+        assert_eq!(after(31), ([true, true], 0));
     }
 }

@@ -7,7 +7,7 @@ use crate::index::{Blob, BlobKind, Index, Pack};
 use crate::lock::Lock;
 use crate::pack::{Packer, fetch_window};
 use crate::repository::Kind;
-use crate::tree::visit_trees;
+use crate::tree::visit_blobs;
 use crate::{Id, Repository, Snapshot, Writer};
 
 /// A pack is rewritten once more than this percentage of it is unused.
@@ -19,12 +19,15 @@ impl Writer<'_> {
     pub fn forget_and_prune(&self, expired: &[Id]) -> Result<()> {
         let repository = self.repository;
         let lock = self.lock(true)?;
-        delete_all(repository, &lock, Kind::Snapshot, expired.iter().copied())?;
+        delete_all(&lock, Kind::Snapshot, expired.iter().copied())?;
         let index = Index::load(repository)?;
         if let Some(damage) = &index.damage {
             return Err(damaged(damage));
         }
-        let used = used_blobs(repository, &lock, &index)?;
+        let mut used = HashSet::new();
+        visit_blobs(repository, &index, snapshot_trees(&lock)?, &|| lock.check(), |kind, id| {
+            used.insert((kind, id));
+        })?;
         let mut kept = Vec::new();
         let mut moved = Vec::new();
         for pack in &index.packs {
@@ -51,35 +54,22 @@ impl Writer<'_> {
             }
             kept.into_iter().try_for_each(|pack| lock.check().and_then(|()| packer.index(pack.clone())))
         })?;
-        delete_all(repository, &lock, Kind::Index, index.files.iter().copied())?;
-        delete_all(repository, &lock, Kind::Pack, obsolete)
+        delete_all(&lock, Kind::Index, index.files.iter().copied())?;
+        delete_all(&lock, Kind::Pack, obsolete)
     }
 }
 
-/// Returns the blobs of all snapshots. Fails if one of them is missing.
-fn used_blobs(
-    repository: &Repository<'_>,
-    lock: &Lock<'_>,
-    index: &Index,
-) -> Result<HashSet<(BlobKind, Id)>> {
+/// Returns the root trees of all snapshots. Fails if one of them is damaged.
+pub(crate) fn snapshot_trees(lock: &Lock<'_>) -> Result<Vec<Id>> {
     let mut roots = Vec::new();
-    repository.read_documents::<Snapshot>(Kind::Snapshot, |_, read| {
+    lock.repository().read_documents::<Snapshot>(Kind::Snapshot, |_, read| {
         roots.push(read?.ok_or(Error::Pruned)?.tree);
         lock.check()
     })?;
     if roots.is_empty() {
         return Err(damaged("the bucket lists no snapshot"));
     }
-    let mut used = HashSet::new();
-    visit_trees(repository, index, roots, |sealed, tree| {
-        used.insert((BlobKind::Tree, sealed.blob.id));
-        for id in tree.nodes.into_iter().filter_map(|node| node.content).flatten() {
-            index.find(BlobKind::Data, id)?;
-            used.insert((BlobKind::Data, id));
-        }
-        lock.check()
-    })?;
-    Ok(used)
+    Ok(roots)
 }
 
 /// Returns the used blobs of a pack. A blob that several packs have counts only for the one that the index prefers.
@@ -104,19 +94,15 @@ fn copy_blobs(
         for sealed in ids[..count].iter().filter_map(|id| window.remove(id)) {
             lock.check()?;
             // Damage must not move into a pack whose own checksum is right.
-            sealed.open(repository)?;
-            packer.add_sealed(sealed.blob, &sealed.bytes)?;
+            sealed.verify(repository)?;
+            packer.add_sealed(sealed)?;
         }
         ids = &ids[count..];
     }
     Ok(())
 }
 
-fn delete_all(
-    repository: &Repository<'_>,
-    lock: &Lock<'_>,
-    kind: Kind,
-    ids: impl IntoIterator<Item = Id>,
-) -> Result<()> {
-    ids.into_iter().try_for_each(|id| lock.check().and_then(|()| repository.storage.delete(&kind.path(id))))
+pub(crate) fn delete_all(lock: &Lock<'_>, kind: Kind, ids: impl IntoIterator<Item = Id>) -> Result<()> {
+    let storage = lock.repository().storage;
+    ids.into_iter().try_for_each(|id| lock.check().and_then(|()| storage.delete(&kind.path(id))))
 }

@@ -161,7 +161,7 @@ impl<'a> Repository<'a> {
     }
 
     /// Encodes a document, and returns it with its id.
-    pub(crate) fn seal_document(&self, document: &impl Serialize) -> (Id, Vec<u8>) {
+    fn seal_document(&self, document: &impl Serialize) -> (Id, Vec<u8>) {
         let mut plain = vec![COMPRESSED];
         zstd::stream::copy_encode(to_json(document).as_slice(), &mut plain, COMPRESSION_LEVEL)
             .expect("compressing in memory does not fail");

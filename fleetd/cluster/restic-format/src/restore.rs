@@ -20,8 +20,8 @@ use crate::error::{Error, Result, could_not, damaged};
 use crate::index::{BlobKind, Index};
 use crate::pack::{Sealed, fetch_window};
 use crate::repository::Kind;
-use crate::snapshot::TOP;
-use crate::tree::{self, Node, NodeKind, Tree, visit_trees};
+use crate::snapshot::{DUMP_TOP, TOP};
+use crate::tree::{self, Node, NodeKind, Nodes, visit_trees};
 use crate::{Id, Repository, Snapshot};
 
 /// The unit in which zeros become holes.
@@ -31,7 +31,7 @@ const MAX_ITEMS: usize = 30_000_000;
 
 impl Repository<'_> {
     /// Restores a snapshot into `directory`, which must be empty, and which gets the owner and mode of the backed-up
-    /// directory. Nothing is synced. `progress` is called often with the bytes that are done and their total, and its
+    /// directory. A dump's snapshot has two files. Nothing is synced. `progress` is called often with the bytes that are done and their total, and its
     /// error ends the restore.
     pub fn restore(
         &self,
@@ -55,7 +55,7 @@ impl Repository<'_> {
             bytes: 0,
             total_bytes: 0,
         };
-        match restorer.run(snapshot.tree) {
+        match restorer.run(snapshot.tree, if snapshot.is_dump() { DUMP_TOP } else { TOP }) {
             // A reader holds no lock, so a prune may have moved the blobs that seem to be missing.
             Err(Error::Damaged(_))
                 if !Kind::Index.list(self.storage)?.iter().map(|(id, _)| id).eq(&index.files) =>
@@ -87,30 +87,34 @@ struct Restorer<'a> {
 }
 
 impl Restorer<'_> {
-    fn run(&mut self, root_tree: Id) -> Result<()> {
-        visit_trees(self.repository, self.index, [root_tree], |sealed, _| {
+    fn run(&mut self, root_tree: Id, top_name: &str) -> Result<()> {
+        visit_trees(self.repository, self.index, [root_tree], |sealed, nodes| {
+            for node in nodes {
+                node?;
+            }
             self.trees.insert(sealed.blob.id, sealed);
             (self.progress)(0, 0)
         })?;
-        let is_top = |node: &Node| node.name == TOP && node.kind == NodeKind::Dir;
-        let top = self.tree(Some(root_tree))?.nodes.into_iter().find(is_top);
-        let top = top.ok_or_else(|| damaged(format!("it has no directory {TOP}")))?;
+        let is_top = |node: &Node| node.name == top_name && node.kind == NodeKind::Dir;
+        let top = self.tree(Some(root_tree))?.collect::<Result<Vec<_>>>()?.into_iter().find(is_top);
+        let top = top.ok_or_else(|| damaged(format!("it has no directory {top_name}")))?;
         self.plan(&top, 0)?;
         self.write_directory(&top, self.root, Path::new(""))?;
         set_metadata(&top, self.root).map_err(could_not("set the metadata of", self.root))?;
         (self.progress)(self.total_bytes, self.total_bytes)
     }
 
-    fn tree(&self, id: Option<Id>) -> Result<Tree> {
+    fn tree(&self, id: Option<Id>) -> Result<Nodes> {
         let sealed =
             id.and_then(|id| self.trees.get(&id)).ok_or_else(|| damaged("a directory has no tree"))?;
-        Tree::open(self.repository, sealed)
+        Nodes::open(self.repository, sealed)
     }
 
     /// Lists the chunks below a directory, and checks that the index has them.
     fn plan(&mut self, directory: &Node, depth: usize) -> Result<()> {
         (self.progress)(0, self.total_bytes)?;
-        for node in self.tree(directory.subtree)?.nodes {
+        for node in self.tree(directory.subtree)? {
+            let node = node?;
             self.items += 1 + chunks_of(&node).len();
             if depth > MAX_DEPTH || self.items > MAX_ITEMS {
                 return Err(damaged("it has too many files, or too many levels of directories"));
@@ -130,7 +134,8 @@ impl Restorer<'_> {
     /// Fills the directory at `path`. `relative` is its path below the root.
     fn write_directory(&mut self, node: &Node, path: &Path, relative: &Path) -> Result<()> {
         let directory = Directory::open(path).map_err(could_not("open", relative))?;
-        for node in self.tree(node.subtree)?.nodes {
+        for node in self.tree(node.subtree)? {
+            let node = node?;
             let name = tree::unescape(&node.name).ok_or_else(|| damaged("a file's name is not valid"))?;
             let name = OsString::from_vec(name);
             self.write_entry(&node, &directory.entry(&name), &relative.join(&name))?;

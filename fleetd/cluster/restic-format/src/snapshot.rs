@@ -4,12 +4,15 @@ use serde::{Deserialize, Serialize};
 use time::OffsetDateTime;
 
 use crate::error::{Error, Result};
+use crate::lock::Lock;
 use crate::repository::Kind;
 use crate::{Id, Repository};
 
 /// The name of the backed-up directory within a snapshot. The directory is an entry of the snapshot's root, and not the
 /// root itself, because a root has no owner or mode.
 pub(crate) const TOP: &str = "_data";
+/// The directory that a dump's snapshot has instead.
+pub(crate) const DUMP_TOP: &str = "_dump";
 
 /// One backup.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -39,9 +42,35 @@ pub(crate) struct Summary {
     pub(crate) total_bytes_processed: u64,
     /// Our own addition, which restic ignores.
     pub(crate) total_bytes_allocated: u64,
+    /// Another addition, which identifies the directory and the machine's boot. Only a backup of the same source trusts
+    /// the snapshot's inodes and ctimes, because a power cut can keep a file's ctime and lose its data.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub(crate) source: String,
 }
 
 impl Snapshot {
+    /// Stores a snapshot whose root `tree` has the directory `top`.
+    pub(crate) fn write(
+        lock: &Lock<'_>,
+        top: &str,
+        tree: Id,
+        time: OffsetDateTime,
+        tags: Vec<String>,
+        summary: Summary,
+    ) -> Result<Self> {
+        let paths = vec![format!("/{top}")];
+        let snapshot =
+            Self { id: Id::default(), time, tree, paths, writer: lock.writer_name().into(), tags, summary };
+        lock.check()?;
+        Ok(Self { id: lock.repository().write_document(Kind::Snapshot, &snapshot)?, ..snapshot })
+    }
+
+    /// Returns whether the snapshot comes from [`Writer::back_up_dump`](crate::Writer::back_up_dump).
+    #[must_use]
+    pub fn is_dump(&self) -> bool {
+        self.paths.iter().any(|path| path.strip_prefix('/') == Some(DUMP_TOP))
+    }
+
     /// Returns the total size of the files.
     #[must_use]
     pub fn bytes(&self) -> u64 {

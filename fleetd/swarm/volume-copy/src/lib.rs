@@ -18,6 +18,7 @@
 
 mod blocks;
 mod error;
+pub mod live;
 mod metadata;
 mod mirror;
 mod progress;

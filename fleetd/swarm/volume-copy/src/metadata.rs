@@ -60,14 +60,15 @@ impl Stamp {
 }
 
 /// Returns the status of an entry, or of `directory` itself if the name is empty.
-pub(crate) fn status(directory: impl AsFd, name: &[u8]) -> rustix::io::Result<Statx> {
+pub fn status(directory: impl AsFd, name: &[u8]) -> rustix::io::Result<Statx> {
     let flags = AtFlags::SYMLINK_NOFOLLOW | AtFlags::NO_AUTOMOUNT | AtFlags::EMPTY_PATH;
     fs::statx(directory, name, flags, StatxFlags::BASIC_STATS)
 }
 
 /// An open inode.
-#[derive(Clone, Copy)]
-pub(crate) enum Inode<'a> {
+#[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
+pub enum Inode<'a> {
     Open(BorrowedFd<'a>),
     /// An `O_PATH` descriptor, which most calls accept only by way of `/proc`.
     Handle(BorrowedFd<'a>),
@@ -151,7 +152,8 @@ impl Metadata {
 }
 
 impl Inode<'_> {
-    fn attributes(self) -> io::Result<Vec<(Vec<u8>, Vec<u8>)>> {
+    /// Returns the names and values of the extended attributes.
+    pub fn attributes(self) -> io::Result<Vec<(Vec<u8>, Vec<u8>)>> {
         let mut attributes = Vec::new();
         let mut bytes = 0;
         for name in self.attribute_names()? {

@@ -2,10 +2,10 @@
 
 use std::fs::File;
 use std::io;
-use std::os::fd::{AsFd as _, AsRawFd as _, OwnedFd};
+use std::os::fd::{AsFd as _, OwnedFd};
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::Path;
-use std::time::{Duration, SystemTime};
+use std::time::SystemTime;
 
 use bytes::Bytes;
 use rustix::fs::{Mode, OFlags, Statx, StatxAttributes};
@@ -14,13 +14,10 @@ use rustix::io::Errno;
 use crate::Progress;
 use crate::blocks::{self, Blocks, Digests, NO_DIGEST, Part, SMALLEST_BLOCK};
 use crate::error::{Context as _, CopyError, Result};
+use crate::live::{self, start_writeback, unless_gone};
 use crate::metadata::{Inode, Kind, Metadata, Stamp, status};
 use crate::protocol::{Frame, Listed, Request, Version, Want, Writer};
 use crate::tree::{self, Tree};
-
-/// How old a ctime must be before it can be trusted. A second change within the same tick of the clock leaves the ctime
-/// as it is, and a write sets the ctime before it changes the data.
-const SETTLING_TIME: Duration = Duration::from_secs(1);
 
 /// Answers one request of a [`Mirror`](crate::Mirror) about the tree at `root`, by passing chunks to `send`. A failure
 /// to read the tree is part of the response.
@@ -54,8 +51,7 @@ fn answer(root: &Path, request: &[u8], writer: &mut Writer<'_>) -> Result<()> {
 }
 
 fn list(tree: &Tree, writer: &mut Writer<'_>) -> Result<()> {
-    // On tmpfs, a write through a memory mapping leaves no trace in the stamp.
-    let is_in_memory = rustix::fs::fstatfs(&tree.root).reading(b"")?.f_type == libc::TMPFS_MAGIC;
+    let is_in_memory = live::is_in_memory(&tree.root).reading(b"")?;
     let mut budget = tree::Budget::new();
     let mut pending = vec![Vec::new()];
     while let Some(path) = pending.pop() {
@@ -96,11 +92,7 @@ fn list(tree: &Tree, writer: &mut Writer<'_>) -> Result<()> {
 
 /// Returns the version of an inode whose status was read after the time `now`.
 fn version(status: &Statx, now: SystemTime) -> Version {
-    let ctime = Duration::new(status.stx_ctime.tv_sec.max(0) as u64, status.stx_ctime.tv_nsec);
-    let now = now.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
-    // Some filesystems store only whole seconds.
-    let tick = Duration::from_secs((ctime.subsec_nanos() == 0).into());
-    Version { stamp: Stamp::of(status), is_reliable: now.abs_diff(ctime) > SETTLING_TIME + tick }
+    Version { stamp: Stamp::of(status), is_reliable: live::is_settled(status, now) }
 }
 
 fn send_entry(tree: &mut Tree, want: &Want, writer: &mut Writer<'_>) -> Result<()> {
@@ -163,24 +155,4 @@ fn send_blocks(
         }
     }
     Ok(())
-}
-
-/// Makes the next write through a memory mapping change the file's ctime. The kernel notices such a write only if the
-/// page is clean, so without this call, a later pass would miss the changes of a database that maps its files.
-#[expect(unsafe_code, reason = "neither rustix nor nix has sync_file_range")]
-fn start_writeback(file: &File) -> io::Result<()> {
-    let flags = libc::SYNC_FILE_RANGE_WAIT_BEFORE | libc::SYNC_FILE_RANGE_WRITE;
-    // SAFETY: The call takes no pointers, and the descriptor is open.
-    match unsafe { libc::sync_file_range(file.as_raw_fd(), 0, 0, flags) } {
-        0 => Ok(()),
-        _ => Err(io::Error::last_os_error()),
-    }
-}
-
-/// Returns `None` for the errors which mean that the path has been deleted, or now leads through something else.
-fn unless_gone<T>(result: rustix::io::Result<T>) -> rustix::io::Result<Option<T>> {
-    match result {
-        Err(Errno::NOENT | Errno::NOTDIR | Errno::LOOP | Errno::XDEV) => Ok(None),
-        other => other.map(Some),
-    }
 }

@@ -81,14 +81,14 @@ impl Tree {
 }
 
 /// Opens a path below a directory. With `O_PATH`, its last name may be a symbolic link, which is opened itself.
-pub(crate) fn open_below(directory: impl AsFd, path: &[u8], flags: OFlags) -> rustix::io::Result<OwnedFd> {
+pub fn open_below(directory: impl AsFd, path: &[u8], flags: OFlags) -> rustix::io::Result<OwnedFd> {
     let resolve = ResolveFlags::BENEATH | ResolveFlags::NO_SYMLINKS | ResolveFlags::NO_XDEV;
     rustix::fs::openat2(directory, path, flags | OFlags::NOFOLLOW | OFlags::CLOEXEC, Mode::empty(), resolve)
 }
 
 /// Opens the regular file behind an `O_PATH` descriptor. Opening it by name could open a device that has just replaced
 /// the file.
-pub(crate) fn reopen(handle: &OwnedFd, flags: OFlags) -> rustix::io::Result<File> {
+pub fn reopen(handle: &OwnedFd, flags: OFlags) -> rustix::io::Result<File> {
     let flags = flags | OFlags::NOATIME | OFlags::NONBLOCK | OFlags::CLOEXEC;
     Ok(rustix::fs::open(descriptor_path(handle), flags, Mode::empty())?.into())
 }

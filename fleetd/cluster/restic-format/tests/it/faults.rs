@@ -106,6 +106,64 @@ fn a_lost_pack_is_uploaded_again_and_nothing_is_pruned_until_then() {
     assert_eq!(describe(fixture.restore(&new).unwrap().path()), describe(&fixture.path("_data")));
 }
 
+/// Changes a byte of the blob at the beginning of the largest or the smallest pack.
+fn damage_a_pack(fixture: &Fixture, is_largest: bool) {
+    let mut packs = fixture.list("data").unwrap();
+    packs.sort_by_key(|(_, size)| *size);
+    let path = fixture.object(&packs[if is_largest { packs.len() - 1 } else { 0 }].0);
+    let mut bytes = fs::read(&path).unwrap();
+    bytes[40] ^= 1;
+    fs::write(path, bytes).unwrap();
+}
+
+#[test]
+fn a_check_finds_damaged_data_and_the_next_backup_replaces_it() {
+    let fixture = Fixture::new();
+    fs::write(fixture.path("_data/damaged"), noise(1, 5000)).unwrap();
+    fs::write(fixture.path("_data/sound"), noise(2, 5000)).unwrap();
+    let expected = describe(&fixture.path("_data"));
+    let old = fixture.back_up().unwrap();
+    let repository = fixture.repository().unwrap();
+    let writer = Writer::new(&repository, "test", &|| Ok(()));
+    writer.check().unwrap();
+    damage_a_pack(&fixture, true);
+    assert!(matches!(writer.check(), Err(Error::Damaged(_))));
+    assert!(matches!(repository.check_snapshot(&old), Err(Error::Damaged(_))));
+    // Only the pack's copy has this file's data now.
+    fs::remove_file(fixture.path("_data/sound")).unwrap();
+    fixture.back_up().unwrap();
+    writer.check().unwrap();
+    repository.check_snapshot(&old).unwrap();
+    assert_eq!(describe(fixture.restore(&old).unwrap().path()), expected);
+}
+
+#[test]
+fn a_backup_does_not_inherit_a_damaged_tree() {
+    let fixture = Fixture::new();
+    fs::create_dir(fixture.path("_data/empty")).unwrap();
+    fs::write(fixture.path("_data/file"), noise(1, 5000)).unwrap();
+    let old = fixture.back_up().unwrap();
+    damage_a_pack(&fixture, false);
+    assert!(matches!(fixture.repository().unwrap().check_snapshot(&old), Err(Error::Damaged(_))));
+    let new = fixture.back_up().unwrap();
+    assert_eq!(describe(fixture.restore(&new).unwrap().path()), describe(&fixture.path("_data")));
+}
+
+#[test]
+fn a_dump_that_fails_leaves_no_snapshot() {
+    let fixture = Fixture::new();
+    let repository = fixture.repository().unwrap();
+    let writer = Writer::new(&repository, "test", &|| Ok(()));
+    let dump = |end| {
+        let mut parts =
+            [Ok(Some(noise(1, 300))), Ok(Some(Vec::new())), Ok(Some(noise(2, 5))), end].into_iter();
+        writer.back_up_dump(&mut || parts.next().unwrap(), b"{}".into(), OffsetDateTime::now_utc())
+    };
+    assert!(dump(Err(Error::Caller("it has failed".into()))).is_err());
+    assert!(repository.snapshots().unwrap().is_empty());
+    assert!(dump(Ok(None)).unwrap().is_dump() && !fixture.back_up().unwrap().is_dump());
+}
+
 #[test]
 fn a_restore_writes_nothing_and_can_tell_a_prune_from_damage() {
     let (fixture, [old, new]) = with_two_snapshots();

@@ -7,8 +7,9 @@ use std::os::unix::fs::{FileExt as _, MetadataExt as _, PermissionsExt as _, lch
 use std::path::Path;
 use std::process::Command;
 
-use restic_format::Storage as _;
+use restic_format::{Storage as _, Writer};
 use rustix::fs::{CWD, FileType, Mode, XattrFlags};
+use time::OffsetDateTime;
 
 use crate::fixtures::{Fixture, PASSWORD, describe, noise};
 
@@ -122,4 +123,26 @@ fn sockets_odd_links_and_long_paths_survive() {
     let restored = fixture.restore(&fixture.back_up().unwrap()).unwrap();
     assert_eq!(fs::metadata(restored.path().join("z")).unwrap().nlink(), 2);
     assert_eq!(fs::read(restored.path().join("z")).unwrap(), b"text");
+}
+
+#[test]
+fn restic_reads_a_dump_and_a_directory_whose_tree_is_too_large_to_hold() {
+    let fixture = Fixture::new();
+    let data = fixture.path("_data");
+    for number in 0..2500 {
+        symlink("x".repeat(4000), data.join(number.to_string())).unwrap();
+    }
+    fixture.back_up().unwrap();
+    let files = fixture.back_up().unwrap();
+    assert_eq!(describe(fixture.restore(&files).unwrap().path()), describe(&data));
+    assert_eq!(restic(&fixture, "ls latest").matches("/_data/").count(), 2500);
+
+    let repository = fixture.repository().unwrap();
+    let text = "a line\n".repeat(700_000);
+    let mut parts = text.as_bytes().chunks(30_000).map(<[u8]>::to_vec);
+    Writer::new(&repository, "test", &|| Ok(()))
+        .back_up_dump(&mut || Ok(parts.next()), b"{}".into(), OffsetDateTime::now_utc())
+        .unwrap();
+    assert!(restic(&fixture, "--quiet dump latest /_dump/dump") == text);
+    restic(&fixture, "check --read-data");
 }
