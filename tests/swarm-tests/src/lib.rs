@@ -6,6 +6,7 @@
 //!
 //! Build the daemons first: `cargo build -p engined -p fleetd -p kvd -p hostos-units -p kvctl -p swarm-classic -p rmachine`.
 
+mod desk;
 mod faults;
 pub mod floating;
 mod lab;
@@ -19,6 +20,7 @@ use std::time::Duration;
 
 use test_kit::{Observation, Wait};
 
+pub use desk::Desk;
 pub use lab::{Lab, built};
 pub use node::{Node, inside};
 pub use test_kit::installed;

@@ -123,7 +123,7 @@ pub const ROWS: &[Row] = &[
     row(Api::Fleet, Admin, "change units and machines; tokens, users, the audit log; the dashboard's containers and keys",
         "GET join/tokens metrics/readings access/users access/removed access/audit backups/settings
              /dashboard/api/console/* /dashboard/api/engine/** /dashboard/api/keys /dashboard/api/key
-             /dashboard/api/watch volume-backups volumes/*/backups volumes/*/backup-password
+             /dashboard/api/watch volume-backups volumes/*/backups volumes/*/checked-backup volumes/*/backup-password
          POST join/tokens/worker/rotate join/tokens/manager/rotate
               join/invitations access/users access/removed access/notes access/login backups volumes/*/backup
               /dashboard/api/machine/*/start /dashboard/api/machine/*/resume /dashboard/api/engine/**

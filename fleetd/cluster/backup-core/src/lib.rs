@@ -9,6 +9,7 @@
 //! the set of machines. A cluster counts and deletes only its own uploads, because a restored copy cannot know whether
 //! the original cluster is still running.
 
+pub mod dumps;
 pub mod names;
 pub mod report;
 pub mod retention;

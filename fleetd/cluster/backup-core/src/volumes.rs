@@ -1,4 +1,5 @@
-//! Decides which volumes are backed up together, how long their containers may be paused, and which backups expire.
+//! Decides which volumes are backed up together, when and how long their containers are paused, and which backups
+//! expire.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -10,6 +11,37 @@ use crate::retention;
 pub const MAX_PAUSE_LABEL: &str = "rmachine.backup.max-pause";
 const DEFAULT_MAX_PAUSE: Duration = Duration::from_secs(30);
 const LONGEST_PAUSE: Duration = Duration::from_hours(1);
+/// The most passes before a pause. Each uploads what has changed during the one before.
+const MAX_PASSES: usize = 4;
+/// A pass that has read less than this, in fewer entries, leaves little for the pause.
+const FEW_BYTES: u64 = 16 << 20;
+const FEW_CHANGES: u64 = 1000;
+
+/// What one pass over volumes in use has cost.
+#[derive(Clone, Copy, Debug)]
+pub struct PassCost {
+    changes: u64,
+    read_bytes: u64,
+    duration: Duration,
+}
+
+impl PassCost {
+    /// Describes a pass that has found so many changed entries, and has read so many bytes.
+    #[must_use]
+    pub fn new(changes: u64, read_bytes: u64, duration: Duration) -> Self {
+        Self { changes, read_bytes, duration }
+    }
+}
+
+/// Decides from the passes so far whether another would shorten the pause, in which the changes since the last are read.
+#[must_use]
+pub fn needs_another_pass(passes: &[PassCost]) -> bool {
+    match passes {
+        [.., last] if last.changes < FEW_CHANGES && last.read_bytes < FEW_BYTES => false,
+        [] | [_] => true,
+        [.., previous, last] => passes.len() < MAX_PASSES && last.duration < previous.duration * 3 / 4,
+    }
+}
 
 /// Returns the names of the volumes that must be copied at the same instant as `name`, including itself. `mounts` has
 /// the volumes of each container. A database that has its tables in one volume and its log in another needs both.
@@ -66,6 +98,20 @@ mod tests {
         let mounts = [["c", "d"], ["x", "y"], ["b", "c"], ["a", "b"]].map(BTreeSet::from);
         assert_eq!(together_with("a", &mounts), BTreeSet::from(["a", "b", "c", "d"]));
         assert_eq!(together_with("unused", &mounts), BTreeSet::from(["unused"]));
+    }
+
+    #[test]
+    fn passes_are_repeated_while_much_changes_and_they_get_shorter() {
+        let needs_another = |passes: &[(u64, u64)]| {
+            let cost = |&(megabytes, seconds): &(u64, u64)| {
+                PassCost::new(1, megabytes << 20, Duration::from_secs(seconds))
+            };
+            needs_another_pass(&Vec::from_iter(passes.iter().map(cost)))
+        };
+        assert!(!needs_another(&[(1, 9)]));
+        assert!(needs_another(&[(900, 60)]) && needs_another(&[(900, 60), (200, 9)]));
+        assert!(!needs_another(&[(900, 60), (900, 55)]));
+        assert!(!needs_another(&[(900, 60), (400, 30), (200, 15), (100, 7)]));
     }
 
     #[test]

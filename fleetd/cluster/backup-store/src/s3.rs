@@ -146,6 +146,11 @@ impl S3 {
     /// Uploads an object from memory.
     pub(crate) async fn write(&self, name: &str, bytes: Bytes) -> Result<()> {
         let digest = hex::encode(Sha256::digest(&bytes));
+        self.write_with_digest(name, bytes, digest).await
+    }
+
+    /// Uploads an object whose SHA-256 is known. The server refuses it if the digest is wrong.
+    pub(crate) async fn write_with_digest(&self, name: &str, bytes: Bytes, digest: String) -> Result<()> {
         self.upload(name, bytes.len() as u64, digest, std::io::Cursor::new(bytes)).await
     }
 

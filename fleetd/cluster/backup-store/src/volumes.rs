@@ -119,9 +119,13 @@ impl Objects {
         self.s3.read(&self.name(path)?, range, limit).await
     }
 
-    /// Stores an object.
+    /// Stores an object. All but `config` are named by their SHA-256.
     pub async fn write(&self, path: &str, bytes: Bytes) -> Result<()> {
-        self.s3.write(&self.name(path)?, bytes).await
+        let name = self.name(path)?;
+        match path.rsplit_once('/') {
+            Some((_, digest)) => self.s3.write_with_digest(&name, bytes, digest.to_owned()).await,
+            None => self.s3.write(&name, bytes).await,
+        }
     }
 
     /// Deletes an object, and succeeds if there is none.

@@ -26,7 +26,7 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(15);
 pub(super) fn is_about_volumes(inside: &str) -> bool {
     matches!(
         segments(inside)[..],
-        ["volume-backups"] | ["volumes", _, "backup" | "backups" | "backup-password"]
+        ["volume-backups"] | ["volumes", _, "backup" | "backups" | "checked-backup" | "backup-password"]
     )
 }
 

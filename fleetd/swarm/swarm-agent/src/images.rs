@@ -132,6 +132,21 @@ impl Images {
     }
 }
 
+/// Gives the engine an image in the same ways as for a task. Returns what a new container must name as its image.
+///
+/// # Errors
+/// Fails if neither the cluster nor a registry has the image.
+pub async fn provide_image(
+    engine_socket: &std::path::Path,
+    provider: ImageProvider,
+    need: &Need,
+    auth: &str,
+) -> std::result::Result<String, EngineError> {
+    let engine = Engine::new(engine_socket);
+    let ready = Images::new(provider).ensure(&engine, need, auth).await?;
+    Ok(ready.id.unwrap_or_else(|| need.name.clone()))
+}
+
 async fn inspect(engine: &Engine, image: &str) -> Result<Option<Image>> {
     found(engine.client.json(&Request::get(format!("/images/{image}/json"))).await)
 }

@@ -38,6 +38,7 @@ use tokio::task::JoinSet;
 
 use engine::Engine;
 pub use engine::EngineError;
+pub use images::provide_image;
 pub use network::encryption::{encrypts_by_default, has_wireguard};
 
 /// The pause before a call to the engine or the store is repeated.

@@ -307,6 +307,10 @@ pub struct BackupReport {
     pub is_requested: bool,
     /// The latest [`Volume::restored_generation`] for which the machine has requested a backup by itself.
     pub restored_generation: u64,
+    /// When the machine checks the backups next.
+    pub next_check: Timestamp,
+    /// The damage that the last check has found.
+    pub damage: String,
 }
 
 /// A volume that has backups in the cluster's bucket, as `GET /fleet/v1/volume-backups` lists it.
@@ -337,6 +341,9 @@ pub struct VolumeStatus {
     pub progress: Option<TransferReport>,
     /// Why the latest backup failed.
     pub backup_error: String,
+    /// The damage that the last check of the backups has found.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub backup_damage: String,
 }
 
 /// Whether a volume's data can be reached.

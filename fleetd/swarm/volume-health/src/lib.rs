@@ -137,6 +137,12 @@ impl Listing {
                 _ => format!("{} takes one now", command("backup", "")),
             };
             add(ProblemKind::Backup, reason, remedy);
+        } else if loss.is_none() && !status.backup_damage.is_empty() {
+            let remedy = format!(
+                "{} uploads again what the volume still has; other damage stays until the older backups expire",
+                command("backup", "")
+            );
+            add(ProblemKind::Backup, format!("its backups are damaged: {}", status.backup_damage), remedy);
         }
         problems
     }

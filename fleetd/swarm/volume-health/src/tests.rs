@@ -38,12 +38,13 @@ fn problems(status: &VolumeStatus, uploads: Uploads) -> Vec<String> {
 
 #[test]
 fn each_fault_is_one_problem_with_its_command() {
-    let faults: [(fn(&mut VolumeStatus), &str); 7] = [
+    let faults: [(fn(&mut VolumeStatus), &str); 8] = [
         (
             |it| it.volume.last_backup = backup_from(13),
             "13 h 0 min ago: `rmachine volume backup data --cluster demo`",
         ),
         (|it| it.volume.last_backup = None, "it has no backup: `rmachine volume backup data"),
+        (|it| it.backup_damage = "lost".into(), "are damaged: lost: `rmachine volume backup data"),
         (|it| it.backup_error = "403".into(), "403: `rmachine volume backup data"),
         (|it| it.condition = Condition::Missing, "missing on a: `rmachine volume restore data"),
         (

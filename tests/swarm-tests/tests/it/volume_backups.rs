@@ -1,9 +1,8 @@
 //! Backups of volumes go to SeaweedFS, and come back through the cluster or with only age and restic.
 
 use serde_json::{Value, json};
-use swarm_tests::{Lab, Node, eventually, machines};
+use swarm_tests::{Desk, Lab, Node, eventually, machines};
 
-const S3: &str = include_str!("../../../../machine/rmachine/tests/it/drivers/moto/s3.sh");
 const CREATE: &str = "docker service create -d --no-resolve-image --restart-delay 100ms --stop-signal KILL";
 /// An image name with a registry on localhost, so that the pull before each task never leaves the node.
 const IMAGE: &str = "localhost:1/busybox";
@@ -18,65 +17,10 @@ exec start-stop-daemon -S -c nobody -x $BIN/postgres -- -D /data/pg -h '*' -k /t
 /// Prints whether pgbench's tables agree with each other, and the number of its transactions.
 const BALANCES: &str =
     "SELECT sum(delta) = (SELECT sum(abalance) FROM pgbench_accounts), count(*) FROM pgbench_history";
+/// Keeps changing a file, so that some change is always left for the pause.
+const REWRITE: &str =
+    "while :; do dd if=/dev/urandom of=/d/busy bs=64k count=64 conv=notrunc 2>/dev/null; done";
 const IS_PAUSED: &str = "docker ps -q -f status=paused | wc -l";
-
-/// A computer with the S3 server and `backup.key`, on which a user runs restic.
-pub(crate) struct Desk {
-    pub(crate) node: Node,
-}
-
-impl Desk {
-    pub(crate) fn start(lab: &Lab) -> Self {
-        assert!(["weed", "age", "restic"].into_iter().all(test_kit::has));
-        let node = lab.node();
-        std::fs::write(node.dir().join("s3.sh"), S3).unwrap();
-        node.must(&format!("age-keygen -o backup.key && sh -e s3.sh {} s3", node.address));
-        Self { node }
-    }
-
-    fn bucket(&self) -> Value {
-        json!({
-            "location": "s3://backups/demo",
-            "endpoint": format!("http://{}:8333", self.node.address),
-            "region": "us-east-1",
-            "accessKeyId": "operator",
-            "secretAccessKey": "bucket-secret",
-        })
-    }
-
-    /// Returns settings that upload volumes, every so many seconds or only on request.
-    pub(crate) fn settings(&self, seconds: u64, keep: usize) -> Value {
-        let recipient = self.node.must("age-keygen -y backup.key");
-        let upload = json!({"bucket": self.bucket(), "recipient": recipient, "volumes": true});
-        json!({"every": {"secs": seconds, "nanos": 0}, "keep": keep, "upload": upload})
-    }
-
-    /// Returns a command that sends a request to the bucket.
-    fn s3(&self, flags: &str, path: &str) -> String {
-        let signing = "--aws-sigv4 aws:amz:us-east-1:s3 -u operator:bucket-secret";
-        let payload = "-H 'x-amz-content-sha256: UNSIGNED-PAYLOAD'";
-        format!("curl -fsS {signing} {payload} {flags} 'http://{}:8333/backups{path}'", self.node.address)
-    }
-
-    /// Lists all objects with their times.
-    fn listing(&self) -> String {
-        self.node.must(&self.s3("", "?list-type=2"))
-    }
-
-    fn password(&self, id: &str) -> String {
-        let download = self.s3("", &format!("/demo/volumes/{id}.password.age"));
-        self.node.must(&format!("{download} | age -d -i backup.key"))
-    }
-
-    fn restic(&self, id: &str, arguments: &str) -> String {
-        self.node.must(&format!(
-            "AWS_ACCESS_KEY_ID=operator AWS_SECRET_ACCESS_KEY=bucket-secret RESTIC_PASSWORD={} \
-             restic --no-cache -r s3:http://{}:8333/backups/demo/volumes/{id} {arguments}",
-            self.password(id),
-            self.node.address
-        ))
-    }
-}
 
 pub(crate) fn cluster<const N: usize>(lab: &Lab) -> [Node; N] {
     let nodes = machines::cluster(lab);
@@ -140,13 +84,19 @@ fn assert_fails<T: std::fmt::Debug>(outcome: Result<T, String>, expected: &str) 
     assert!(message.contains(expected), "{message}");
 }
 
+/// Returns the directory of PostgreSQL's programs.
+fn postgresql() -> Option<String> {
+    let versions = std::fs::read_dir("/usr/lib/postgresql").into_iter().flatten().flatten();
+    let bin = versions.map(|it| it.path().join("bin")).find(|it| it.join("pgbench").exists());
+    if bin.is_none() {
+        must_run::skip("PostgreSQL is not installed");
+    }
+    Some(bin?.display().to_string())
+}
+
 #[test]
 fn twenty_backups_of_postgresql_under_load_recover() {
-    let versions = std::fs::read_dir("/usr/lib/postgresql").into_iter().flatten().flatten();
-    let Some(bin) = versions.map(|it| it.path().join("bin")).find(|it| it.join("pgbench").exists()) else {
-        return must_run::skip("PostgreSQL is not installed");
-    };
-    let bin = bin.display();
+    let Some(bin) = postgresql() else { return };
     let Some(lab) = Lab::new() else { return };
     let [manager, worker] = cluster(&lab);
     let desk = Desk::start(&lab);
@@ -222,6 +172,97 @@ fn twenty_backups_of_postgresql_under_load_recover() {
 }
 
 #[test]
+fn a_dump_of_postgresql_is_loaded_before_the_service_starts() {
+    const INIT: &str = "$BIN/initdb -N -A trust -U postgres -D /data/pg >&2";
+    const AS_OWNER: &str = "su -s /bin/sh nobody -c";
+    let Some(bin) = postgresql() else { return };
+    let Some(lab) = Lab::new() else { return };
+    let [manager, worker] = cluster(&lab);
+    let desk = Desk::start(&lab);
+    configure(&manager, desk.settings(0, 5));
+    let prepare = "chown nobody /data; chmod 1777 /tmp";
+    let server = format!(
+        "{prepare}; [ -e /data/pg ] || {AS_OWNER} \"{INIT}\"; \
+         exec start-stop-daemon -S -c nobody -x $BIN/postgres -- -D /data/pg -k /tmp"
+    );
+    let dump = "$BIN/pg_dump -h /tmp -U postgres";
+    let load = format!(
+        "{prepare}; {AS_OWNER} \"{INIT} && $BIN/pg_ctl -D /data/pg -o -k/tmp start && \
+         $BIN/psql -h /tmp -U postgres -v ON_ERROR_STOP=1 && $BIN/pg_ctl -D /data/pg stop\""
+    );
+    let label = |name: &str, value: &str| {
+        manager.must(&format!(
+            "docker service update -d --no-resolve-image --label-add 'rmachine.backup.{name}={value}' db"
+        ));
+    };
+    let query = |sql: &str| {
+        format!("docker exec $(docker ps -q -f name=db) {bin}/psql -h /tmp -U postgres -qAt -c '{sql}'")
+    };
+    let count = query("SELECT count(*) FROM rows");
+    manager.must(&format!(
+        "{CREATE} --name db --constraint node.role==worker {PROGRAMS} --mount src=data,dst=/data \
+         --mount src=uploads,dst=/uploads -e BIN={bin} {IMAGE} sh -c '{server}'"
+    ));
+    let id = id_of(&manager, "data");
+    worker.wait_for(&query("CREATE TABLE rows AS SELECT md5(i::text) FROM generate_series(1, 200000) i"), "");
+
+    label("dump", dump);
+    assert_fails(back_up(&manager, "data"), "needs a command in the label rmachine.backup.restore");
+    label("restore", "echo no such program >&2; exit 3");
+    assert_fails(back_up(&manager, "data"), "rmachine.backup.path must have the mount point");
+    label("path", "/data");
+    let good = back_up(&manager, "data").unwrap();
+    assert!(!worker.log().contains("containers were paused"));
+    assert!(desk.restic(&id, "dump --no-lock latest /_dump/dump | tail").contains("dump complete"));
+    assert_eq!(back_up(&manager, "uploads").unwrap()["bytes"], 0);
+
+    label("timeout", "3s");
+    for (command, error) in [
+        (format!("{dump} absent | gzip").as_str(), "does not exist"),
+        ("true", "it wrote nothing"),
+        ("echo half; sleep 7777 | cat", "it has not ended within 3s"),
+    ] {
+        label("dump", command);
+        assert_fails(back_up(&manager, "data"), error);
+    }
+    worker.wait_for("grep -l '777[7]' /proc/[0-9]*/cmdline 2>/dev/null | wc -l", "0");
+    assert!(!worker.must("docker logs $(docker ps -q -f name=db) 2>&1").contains("terminated by signal"));
+    assert_eq!(get(&manager, &format!("volumes/{id}/backups")), std::slice::from_ref(&good));
+    label("timeout", "1m");
+    label("dump", dump);
+
+    // A restore command that fails, or that leaves the volume empty, changes nothing. It can be corrected afterwards.
+    worker.must(&query("TRUNCATE rows"));
+    let restore_good = || restore(&manager, &id, "data", json!({"backup": good}));
+    assert_fails(restore_good(), "it exited with status 3: no such program");
+    label("restore", "cat >/dev/null");
+    assert_fails(restore_good(), "it wrote nothing to /data");
+    assert_eq!(worker.must(&count), "0");
+    label("restore", &format!("sleep 2; {load}"));
+    call(&manager, "POST", &format!("volumes/{id}/restore"), json!({"backup": good})).unwrap();
+    worker.wait_for("docker ps -q -f name=rmachine-restore | wc -l", "1");
+    worker.kill("fleetd");
+    manager.end_of_move("data").unwrap();
+    worker.wait_for(&count, "200000");
+    assert_eq!(worker.must("docker ps -aq -f name=rmachine-restore; find root -name recipe.json"), "");
+
+    // The worker is lost. The first answer of the service on the other machine has all rows.
+    let [newest, uploads] = ["data", "uploads"].map(|name| back_up(&manager, name).unwrap());
+    let machine = format!("machines/{}?force=true", worker.must("cat etc/machine-id"));
+    worker.power_off();
+    manager.must("docker service update -d --no-resolve-image --constraint-rm node.role==worker db");
+    manager
+        .must(&format!("curl -fsS --unix-socket /run/fleet.sock -X DELETE http://fleet/fleet/v1/{machine}"));
+    for (name, backup) in [("uploads", uploads), ("data", newest)] {
+        manager.wait_for_volume(name, |volume| volume["condition"] == "machine_removed");
+        restore(&manager, &id_of(&manager, name), name, json!({"backup": backup})).unwrap();
+    }
+    manager.wait_for(&query("SELECT 1"), "1");
+    assert_eq!(manager.must(&count), "200000");
+    desk.restic(&id, "check --no-lock --read-data");
+}
+
+#[test]
 fn failures_leave_the_data_alone_and_no_container_paused() {
     let Some(lab) = Lab::new() else { return };
     let [manager, worker] = cluster(&lab);
@@ -244,8 +285,16 @@ fn failures_leave_the_data_alone_and_no_container_paused() {
         manager.wait_for_volume("files", |volume| !volume["last_backup"].is_null())["last_backup"].clone();
     assert_eq!(first["bytes"], 3_000_006);
 
+    // Once a backup has seen the files with timestamps that can be trusted, the next needs no pause.
+    let pauses = || worker.log().matches("containers were paused").count();
+    in_volume("sleep 1.1");
+    back_up(&manager, "files").unwrap();
+    let earlier_pauses = pauses();
+    back_up(&manager, "files").unwrap();
+    assert!(earlier_pauses > 0 && pauses() == earlier_pauses);
+
     // On a filesystem in memory, each pass reads everything, so the pause is long enough to act in.
-    in_volume("mount -t tmpfs memory $PWD && cd $PWD && head -c 150000000 /dev/zero >large");
+    in_volume("mount -t tmpfs memory $PWD && cd $PWD && head -c 500000000 /dev/zero >large");
     worker.must("docker run -d --name idle -v files:/d busybox sleep 9999 && docker pause idle");
     for signal in ["KILL", "TERM"] {
         let fleetd = worker.pids("fleetd").remove(0);
@@ -262,15 +311,20 @@ fn failures_leave_the_data_alone_and_no_container_paused() {
     let good = back_up(&manager, "files").unwrap();
     let backups = format!("volumes/{id}/backups");
     eventually("two backups are kept", || get(&manager, &backups).len() == 2);
-    assert_eq!(worker.must("find root -name large"), "");
     in_volume("echo second >note");
     let restore_good = || restore(&manager, &id, "files", json!({"backup": good}));
     assert_fails(restore(&manager, &id, "files", json!({"backup": first})), "does not exist any more");
 
     let staging = worker.must("dirname $(find root -type d -name backups)");
-    worker.must(&format!("mount -t tmpfs -o size=2m small {staging}"));
+    worker.must(&format!("mount -t tmpfs -o size=64k small {staging}"));
+    worker.must(&format!("docker run -d --name busy -v files:/d busybox sh -c '{REWRITE}'"));
+    worker.wait_for("ls root/volumes/files/_data/busy | wc -l", "1");
     assert_fails(back_up(&manager, "files"), "the disk is too full");
+    assert_eq!(worker.must(IS_PAUSED), "0");
+    worker.must("docker rm -f busy");
+    assert_eq!(get(&manager, &backups).last(), Some(&good));
     assert_fails(restore_good(), "the disk has no room");
+    assert_eq!(in_volume("cat note"), "second");
     worker.must(&format!("umount -l {staging}"));
 
     // With `-j REJECT`, the server looks as if it were stopped.
@@ -286,7 +340,8 @@ fn failures_leave_the_data_alone_and_no_container_paused() {
     assert_eq!(in_volume("cat note"), "first");
 
     let newest = back_up(&manager, "files").unwrap();
-    eventually("the repository is sound", || desk.restic(&id, "list locks --no-lock").is_empty());
+    eventually("the prune has begun", || get(&manager, &backups).len() == 2);
+    eventually("the prune has ended", || desk.restic(&id, "list locks --no-lock").is_empty());
     desk.restic(&id, "check --read-data");
     in_volume("echo third >note");
     for pack in desk.restic(&id, "list packs").lines() {
@@ -299,6 +354,23 @@ fn failures_leave_the_data_alone_and_no_container_paused() {
     }
     assert_fails(restore(&manager, &id, "files", json!({"backup": newest})), "the backup is damaged");
     assert_eq!(in_volume("cat note"), "third");
+    let checked = format!("volumes/{id}/checked-backup");
+    assert_fails(call(&manager, "GET", &checked, Value::Null), "the backup is damaged");
+
+    // A machine checks the backups of a volume that it takes over, and then uploads again what is damaged.
+    manager.must("docker service update -d --no-resolve-image --constraint-rm node.role==worker app");
+    manager.cancel_move("files");
+    manager.begin_move("files", &manager);
+    manager.wait_for_volume("files", |volume| volume["backup_damage"].is_string());
+    let healed =
+        manager.wait_for_volume("files", |volume| volume["last_backup"] != newest)["last_backup"].clone();
+    assert_eq!(call(&manager, "GET", &checked, Value::Null).unwrap(), healed);
+    desk.restic(
+        &id,
+        &format!("restore --no-lock {} --target healed && grep third healed/_data/note", healed["snapshot"]),
+    );
+    back_up(&manager, "files").unwrap();
+    manager.wait_for_volume("files", |volume| volume["backup_damage"].is_null());
 }
 
 #[test]

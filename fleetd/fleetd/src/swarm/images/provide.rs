@@ -10,7 +10,7 @@ use futures_util::{StreamExt as _, stream};
 use http::StatusCode;
 use hyper::body::Frame;
 use swarm_api::images::{is_id, marker};
-use swarm_core::images::{Demand, Need, is_needed_by};
+use swarm_core::images::{Demand, Need, is_needed_by, is_needed_for_restore};
 use tokio::sync::mpsc;
 
 use super::PARALLEL_CALLS;
@@ -30,11 +30,17 @@ const CATCH_UP: Duration = Duration::from_secs(2);
 pub(super) type Answer = Result<Option<String>, String>;
 
 impl Node {
+    async fn restores_with(&self, caller: &str, need: &Need) -> Result<bool> {
+        let volumes = self.machine_store().read_volumes().await?;
+        Ok(self.control.read(|state| Ok(is_needed_for_restore(state, &volumes, caller, need))).await?)
+    }
+
     /// Answers a machine's request for an image. The copy ends when the caller disconnects.
     pub(in crate::swarm) async fn serve_image(&self, caller: &str, need: Need) -> Result<Reply> {
         let is_needed = self.control.until(Duration::ZERO, |state| is_needed_by(state, caller, &need));
         ensure!(
-            tokio::time::timeout(CATCH_UP, is_needed).await.is_ok(),
+            tokio::time::timeout(CATCH_UP, is_needed).await.is_ok()
+                || self.restores_with(caller, &need).await?,
             status(409, format!("machine {caller} has no task that needs the image {}", need.name))
         );
         let node = self.membership.api.node().context("this node is stopping")?;

@@ -25,7 +25,7 @@ pub(super) use backups::VolumeBackups;
 pub(crate) use source::COPY_PATH;
 
 impl Node {
-    fn machine_store(&self) -> MachineStore {
+    pub(super) fn machine_store(&self) -> MachineStore {
         MachineStore::new(self.membership.cluster.client().clone(), self.machine())
     }
 }

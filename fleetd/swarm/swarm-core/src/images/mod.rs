@@ -6,8 +6,11 @@ mod pins;
 mod tests;
 mod upkeep;
 
+use std::collections::BTreeMap;
+
 pub use pins::pin;
 use swarm_api::settings::ContainerSettings;
+use swarm_api::volumes::Volume;
 use swarm_api::{TaskSpec, images};
 pub use upkeep::{COPIES, Demand, Held, Observation, Plan, Pushed, Step, Upkeep};
 
@@ -46,8 +49,25 @@ pub fn needs(task: &TaskSpec) -> Vec<Need> {
     [Need::of(container)].into_iter().chain(settings.images().map(|id| Need::named(id))).collect()
 }
 
-/// Returns whether a machine has a task with this need. A machine gets no other image on its own request.
+/// Returns whether a machine has a task with this need. A machine gets no other image on its own request, unless
+/// [`is_needed_for_restore`] holds.
 pub fn is_needed_by(state: &State, machine: &str, need: &Need) -> bool {
     let mut tasks = state.tasks.values().filter(|task| task.machine.as_deref() == Some(machine));
     tasks.any(|task| task.is_live() && needs(&task.spec).contains(need))
+}
+
+/// Returns whether a machine restores a volume of a service with this need. The service's image may have to load a dump.
+pub fn is_needed_for_restore(
+    state: &State,
+    volumes: &BTreeMap<String, Volume>,
+    machine: &str,
+    need: &Need,
+) -> bool {
+    let transfers =
+        volumes.values().filter_map(|volume| volume.transfer.as_ref()).filter(|it| it.to == machine);
+    let mut sources = transfers.filter_map(|transfer| volumes.get(&transfer.backup.as_ref()?.volume_id));
+    sources.any(|source| {
+        let mut users = state.services.values().filter(|service| source.users.contains(&service.spec.name));
+        users.any(|service| needs(&service.spec.task_template).contains(need))
+    })
 }

@@ -44,6 +44,7 @@ fn describe(state: &State, records: &Records<'_>, volume: &Volume) -> VolumeStat
     status.progress = transfers::progress(records, volume).cloned();
     if let Some(report) = records.catalog.backups.get(&(volume.machine.clone(), volume.id.clone())) {
         status.backup_error.clone_from(&report.error);
+        status.backup_damage.clone_from(&report.damage);
     }
     if is_meant_to_be_unique(state, volume) {
         let recorded =

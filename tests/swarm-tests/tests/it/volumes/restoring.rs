@@ -3,11 +3,11 @@
 use std::time::Instant;
 
 use serde_json::{Value, json};
-use swarm_tests::{Lab, Node};
+use swarm_tests::{Desk, Lab, Node};
 
 use super::moving::{POSTGRES, wait_for_phase};
 use crate::data::{PROGRAMS, create_on, postgresql, wait_until_on};
-use crate::volume_backups::{Desk, back_up, call, cluster, configure, id_of};
+use crate::volume_backups::{back_up, call, cluster, configure, id_of};
 
 const CLUSTER_DIRECTORY: &str = "root/volumes/.cluster";
 /// Prints the number of rows that the backup has, and the number of later ones.

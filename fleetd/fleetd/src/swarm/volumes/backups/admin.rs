@@ -26,6 +26,8 @@ use crate::swarm::{Node, Result};
 
 /// The time limit for the bucket, which is shorter than rmachine's for the response.
 const BUCKET_TIMEOUT: Duration = Duration::from_secs(15);
+/// The same for reading all trees of a backup.
+const CHECK_TIMEOUT: Duration = Duration::from_secs(280);
 
 #[derive(Deserialize)]
 struct NewPassword {
@@ -51,6 +53,9 @@ impl Node {
             }
             ("GET", ["volumes", id, "backups"]) => {
                 Ok(reply::json(&within(bucket, self.backups_of(bucket, id)).await?))
+            }
+            ("GET", ["volumes", id, "checked-backup"]) => {
+                Ok(reply::json(&limited(CHECK_TIMEOUT, bucket, self.checked_backup(bucket, id)).await?))
             }
             ("GET", ["volumes", id, "backup-password"]) => {
                 let encrypted = within(bucket, objects(bucket, id)?.encrypted_password()).await?;
@@ -105,11 +110,29 @@ impl Node {
             move |bridge: &Bridge| Repository::open(bridge, &password)?.map(|it| it.snapshots()).transpose();
         Ok(directly(bucket, id, list).await?.iter().flatten().map(backup_of).collect())
     }
+
+    /// Returns a volume's newest backup, after checking that its trees can be read and that all its packs exist.
+    async fn checked_backup(&self, bucket: &Bucket, id: &str) -> Result<Option<Backup>> {
+        // A bucket that does not answer must not cost the long time limit.
+        let Some(password) = within(bucket, self.working_password(bucket, id)).await? else {
+            return Ok(None);
+        };
+        let check = move |bridge: &Bridge| {
+            let Some(repository) = Repository::open(bridge, &password)? else { return Ok(None) };
+            let Some(newest) = repository.snapshots()?.pop() else { return Ok(None) };
+            repository.check_snapshot(&newest).map(|()| Some(backup_of(&newest)))
+        };
+        directly(bucket, id, check).await
+    }
 }
 
 /// Waits for work in the bucket. Its failure is a refusal, since a client that tried each manager would only wait longer.
 async fn within<T>(bucket: &Bucket, work: impl Future<Output = Result<T>>) -> Result<T> {
-    let outcome = tokio::time::timeout(BUCKET_TIMEOUT, work).await;
+    limited(BUCKET_TIMEOUT, bucket, work).await
+}
+
+async fn limited<T>(limit: Duration, bucket: &Bucket, work: impl Future<Output = Result<T>>) -> Result<T> {
+    let outcome = tokio::time::timeout(limit, work).await;
     ensure!(outcome.is_ok(), refusal(format!("{} does not answer in time", bucket.location)));
     outcome?.map_err(|error| {
         if error.is::<swarm_api::ApiError>() {

@@ -13,6 +13,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use swarm_api::volumes::Backup;
 
+use super::recipe::Recipe;
 use super::{REFUSED, has_status};
 use crate::api::peer::PeerRequest;
 use crate::swarm::error::status;
@@ -26,7 +27,7 @@ pub(super) const IN_USE: u16 = 423;
 
 /// The time limit for a call that does not reach the bucket.
 const QUICK_TIMEOUT: Duration = Duration::from_secs(8);
-/// The time limit for any other call. It allows a pack to travel at a quarter of a megabit per second.
+/// The time limit for any other call. It allows four packs to share one megabit per second.
 pub(super) const BUCKET_TIMEOUT: Duration = Duration::from_mins(6);
 
 #[derive(Clone, Serialize, Deserialize)]
@@ -102,6 +103,9 @@ pub(super) struct Access {
     pub(super) password: String,
     /// The cluster's name in snapshots and locks. It is empty for a restore.
     pub(super) writer: String,
+    /// The recipes of the volume's services that name a dump command.
+    #[serde(default)]
+    pub(super) recipes: Vec<Recipe>,
 }
 
 impl Node {

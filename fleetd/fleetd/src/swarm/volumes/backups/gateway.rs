@@ -76,24 +76,36 @@ impl Node {
         match call {
             Call::Plan => json(&uploading(&settings).ok().map(|upload| plan(&settings, upload))),
             Call::OpenForBackup { volume, generation } => {
-                let is_present = self.held_by(caller, &volume).await?.generation == generation;
-                ensure!(is_present, refusal("the volume was moved or restored meanwhile"));
+                let record = self.held_by(caller, &volume).await?;
+                ensure!(
+                    record.generation == generation,
+                    refusal("the volume was moved or restored meanwhile")
+                );
+                let recipes = self
+                    .recipes_for(&record)
+                    .await?
+                    .into_iter()
+                    .collect::<Result<_, _>>()
+                    .map_err(refusal)?;
                 let upload = uploading(&settings)?;
                 upload::require_own_location(&self.membership.api, upload).await?;
                 let password = self.prepare_repository(upload, &volume).await?;
                 let writer = format!("rmachine-{}", upload::uploader(&self.membership.api).await?);
-                json(&Access { volume, place: place(&upload.bucket), password, writer })
+                json(&Access { volume, place: place(&upload.bucket), password, writer, recipes })
             }
             Call::OpenForRestore { volume } => {
-                ensure!(
-                    is_restoring(&self.volume_records().await?, &volume, Some(caller)),
-                    not_yours(caller)
-                );
+                let records = self.volume_records().await?;
+                ensure!(is_restoring(&records, &volume, Some(caller)), not_yours(caller));
+                // Labels that have become invalid must not prevent a restore, since a dump has its own recipe.
+                let recipes = match records.get(&volume) {
+                    Some(record) => self.recipes_for(record).await?.into_iter().flatten().collect(),
+                    None => Vec::new(),
+                };
                 let bucket = readable(&settings)?;
                 let password = self.working_password(bucket, &volume).await?;
                 let password =
                     password.ok_or_else(|| refusal(format!("{} has no backup of it", bucket.location)))?;
-                json(&Access { volume, place: place(bucket), password, writer: String::new() })
+                json(&Access { volume, place: place(bucket), password, writer: String::new(), recipes })
             }
             Call::FindImage { image, architecture } => match settings.readable_bucket() {
                 Some(_) => json(&self.build_for(&image, &architecture).await?),
@@ -108,6 +120,7 @@ impl Node {
                     place: place(bucket),
                     password,
                     writer: String::new(),
+                    recipes: Vec::new(),
                 }))
             }
             Call::Finish { volume, place, backup } => {

@@ -1,4 +1,5 @@
-//! Decides when the volumes of this machine are backed up, and writes their reports. One backup runs at a time.
+//! Decides when the volumes of this machine are backed up and checked, and writes their reports. One backup or check
+//! runs at a time.
 //!
 //! As with the store, the bucket is the only record of past backups. It is listed once for each volume, so a restart, a
 //! move or a new bucket needs no special case.
@@ -16,11 +17,17 @@ use swarm_store::{encode, keys};
 use tokio::sync::{Mutex, Notify, watch};
 
 use super::calls::{Access, Call, Plan};
-use super::{now, pause, refusal, staging};
+use super::dump::Dumper;
+use super::job::Job;
+use super::pause::{self, Container};
+use super::{now, refusal};
 use crate::swarm::{Node, Result};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(30);
 const RETRY_DELAY: Duration = Duration::from_secs(2);
+/// The seconds between two checks of a repository, and until a check that could not be made is tried again.
+const CHECK_INTERVAL: i64 = 24 * 3600;
+const CHECK_RETRY_DELAY: i64 = 3600;
 
 /// The volumes that this machine holds, by id.
 type Held = BTreeMap<String, Volume>;
@@ -59,6 +66,10 @@ struct State {
     has_failed: bool,
     /// Why the last prune failed. That causes no retry, since each backup would push out an older one.
     prune_error: Option<String>,
+    /// When the repository is checked next. A repository that this machine takes over is checked at once.
+    next_check: Timestamp,
+    /// What the last check has found.
+    damage: String,
     /// The report that the store has.
     stored: Option<BackupReport>,
 }
@@ -70,6 +81,8 @@ impl State {
             requested_at: report.is_requested.then(now),
             restored_generation: report.restored_generation,
             has_failed: !report.error.is_empty(),
+            next_check: report.next_check,
+            damage: report.damage.clone(),
             stored: Some(report),
             ..Self::default()
         }
@@ -92,15 +105,37 @@ impl State {
         self.prune_error = None;
         let outcome = outcome.map(|backup| {
             self.schedule.found([seconds(backup.time)], seconds(now()));
-            self.last = Some(backup);
+            // A first backup needs no check, and any other may have replaced what was damaged.
+            if self.last.replace(backup).is_none() {
+                self.next_check = in_seconds(CHECK_INTERVAL);
+            } else if !self.damage.is_empty() {
+                self.next_check = Timestamp::default();
+            }
         });
         self.schedule.finish(outcome, uptime);
+    }
+
+    fn needs_check(&self) -> bool {
+        // The clock may have been set back.
+        let is_due = !(now()..=in_seconds(CHECK_INTERVAL)).contains(&self.next_check);
+        is_due && self.last.is_some() && self.requested_at.is_none()
+    }
+
+    /// Notes the outcome of a check. New damage causes a backup, which uploads again what the volume still has.
+    fn finish_check(&mut self, damage: Option<String>, plan: &Plan) {
+        if damage.is_some() && self.damage.is_empty() && !plan.every.is_zero() {
+            self.requested_at = Some(now());
+        }
+        self.damage = damage.unwrap_or_default();
+        self.next_check = in_seconds(CHECK_INTERVAL);
     }
 
     fn report(&self, location: &str, uptime: Duration) -> BackupReport {
         let mut report = BackupReport::default();
         report.last.clone_from(&self.last);
         report.restored_generation = self.restored_generation;
+        report.next_check = self.next_check;
+        report.damage.clone_from(&self.damage);
         report.is_requested = self.requested_at.is_some();
         if !report.is_requested {
             let problem = self.schedule.report(location, uptime).problem;
@@ -185,6 +220,9 @@ impl Node {
             if self.with_state(id, |state, uptime| needs_attention(state, &plan, uptime)).await {
                 self.attend(&volume, &plan, held).await;
             }
+            if self.with_state(id, |state, _| state.needs_check()).await {
+                self.check_repository(&volume, &plan).await;
+            }
             self.publish(id, &plan).await?;
         }
         Ok(if plan.every.is_zero() { POLL_INTERVAL } else { plan.every.min(POLL_INTERVAL) })
@@ -196,16 +234,39 @@ impl Node {
         let prepare = async {
             let access = self.open_for_backup(volume).await?;
             if !self.is_due(volume, &access, plan).await? {
-                return Ok(Vec::new());
+                return Ok(None);
             }
-            let mut group = self.companions(volume, plan, &ready(held)).await?;
+            let containers = pause::containers(&self.membership.engine_socket()).await?;
+            let dumper = Dumper::find(&containers, volume, &access)?;
+            let mut group = match dumper {
+                Some(_) => Vec::new(),
+                None => self.companions(volume, plan, &ready(held), &containers).await,
+            };
             group.push((volume.clone(), access));
-            anyhow::Ok(group)
+            anyhow::Ok(Some(Job { group, dumper }))
         };
         match prepare.await {
-            Ok(group) if group.is_empty() => {}
-            Ok(group) => self.back_up_group(&group, plan, held.clone()).await,
+            Ok(None) => {}
+            Ok(Some(job)) => self.back_up_group(&job, plan, held.clone()).await,
             Err(error) => self.note_outcome(volume, Err(format!("{error:#}")), start, plan).await,
+        }
+    }
+
+    async fn check_repository(self: &Arc<Self>, volume: &Volume, plan: &Plan) {
+        match self.find_damage(volume).await {
+            Ok(damage) => {
+                match &damage {
+                    Some(damage) => tracing::warn!(volume = %volume.name, %damage, "backups are damaged"),
+                    None => tracing::info!(volume = %volume.name, "backups checked"),
+                }
+                self.with_state(&volume.id, |state, _| state.finish_check(damage, plan)).await;
+                self.volume_backups.holder.requested.notify_one();
+            }
+            Err(error) => {
+                tracing::warn!(volume = %volume.name, error = %format!("{error:#}"), "could not check backups");
+                self.with_state(&volume.id, |state, _| state.next_check = in_seconds(CHECK_RETRY_DELAY))
+                    .await;
+            }
         }
     }
 
@@ -218,6 +279,9 @@ impl Node {
                 state.schedule.found(backups.iter().map(|backup| seconds(backup.time)), seconds(now()));
                 state.schedule.poll(plan.every, seconds(now()), uptime);
                 state.last = backups.pop();
+                if state.last.is_none() {
+                    state.damage.clear();
+                }
                 state.place = Some(access.place.clone());
             }
             state.requested_at.is_some()
@@ -227,39 +291,41 @@ impl Node {
         Ok(self.with_state(&volume.id, decide).await)
     }
 
-    /// Returns the other volumes that must be copied at the same instant. One that cannot be backed up is left out.
-    async fn companions(&self, volume: &Volume, plan: &Plan, ready: &Held) -> Result<Vec<(Volume, Access)>> {
-        let containers = pause::containers(&self.membership.engine_socket()).await?;
+    /// Returns the other volumes that must be read at the same instant. One that cannot be backed up is left out, and so
+    /// is one that a dump stands for.
+    async fn companions(
+        &self,
+        volume: &Volume,
+        plan: &Plan,
+        ready: &Held,
+        containers: &[Container],
+    ) -> Vec<(Volume, Access)> {
         let names: BTreeSet<&str> = ready.values().map(|it| it.name.as_str()).collect();
         let mounts: Vec<_> = containers.iter().map(|container| &container.volumes() & &names).collect();
         let together = together_with(&volume.name, &mounts);
         let mut group = Vec::new();
         for other in ready.values().filter(|it| it.id != volume.id && together.contains(it.name.as_str())) {
             let start = now();
-            match self.open_for_backup(other).await {
-                Ok(access) => group.push((other.clone(), access)),
+            let opened = self.open_for_backup(other).await;
+            match opened.and_then(|access| Ok((Dumper::find(containers, other, &access)?, access))) {
+                Ok((None, access)) => group.push((other.clone(), access)),
+                Ok((Some(_), _)) => {}
                 Err(error) => self.note_outcome(other, Err(format!("{error:#}")), start, plan).await,
             }
         }
-        Ok(group)
+        group
     }
 
     async fn back_up_group(
         self: &Arc<Self>,
-        group: &[(Volume, Access)],
+        job: &Job,
         plan: &Plan,
         mut held: watch::Receiver<Option<Held>>,
     ) {
         let start = now();
+        let group = &job.group;
         let volumes: Vec<&Volume> = group.iter().map(|(volume, _)| volume).collect();
         let mut backups = Vec::new();
-        let work = async {
-            let staged = staging::stage(&self.membership.engine_socket(), &volumes).await?;
-            for ((_, access), copy) in group.iter().zip(staged.directories) {
-                backups.push(self.upload(access, copy, staged.time).await?);
-            }
-            Ok(())
-        };
         let is_superseded = |held: &Option<Held>| {
             let is_present =
                 |old: &Volume, new: &Volume| new.generation == old.generation && obstacle(new).is_none();
@@ -268,10 +334,13 @@ impl Node {
                 .all(|old| held.iter().filter_map(|it| it.get(&old.id)).any(|new| is_present(old, new)))
         };
         let outcome = tokio::select! {
-            outcome = work => outcome,
+            outcome = Box::pin(self.run_job(job, &mut backups)) => outcome,
             _ = held.wait_for(is_superseded) => Err(anyhow!("a move or a restore has interrupted it")),
         };
         self.clean_up().await;
+        if job.dumper.is_some() {
+            self.kill_dumps().await;
+        }
         let failure = outcome.err().map(|error| format!("{error:#}"));
         for (index, volume) in volumes.iter().enumerate() {
             let outcome = backups.get(index).cloned().ok_or_else(|| failure.clone().unwrap_or_default());
@@ -290,11 +359,11 @@ impl Node {
         }
     }
 
-    /// Resumes paused containers and deletes staged copies, for as long as that takes.
+    /// Resumes paused containers and removes what is left of loading a dump, for as long as that takes.
     async fn clean_up(&self) {
         let socket = self.membership.engine_socket();
         let mut is_logged = false;
-        while let Err(error) = pause::resume(&socket).await.and(staging::clean(&socket).await) {
+        while let Err(error) = pause::resume(&socket).await.and(self.remove_abandoned_load().await) {
             if !std::mem::replace(&mut is_logged, true) {
                 tracing::warn!(error = %format!("{error:#}"), "could not clean up after a backup; trying again");
             }
@@ -407,6 +476,10 @@ fn obstacle(volume: &Volume) -> Option<&'static str> {
     } else {
         None
     }
+}
+
+fn in_seconds(count: i64) -> Timestamp {
+    Timestamp(now().0 + count * SECOND)
 }
 
 fn seconds(time: Timestamp) -> i64 {

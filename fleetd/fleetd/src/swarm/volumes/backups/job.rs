@@ -1,19 +1,25 @@
 //! The steps of one backup that use the volume's repository.
 
-use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::SystemTime;
 
-use restic_format::{Error, Id, Writer};
+use restic_format::{Error, Id, Snapshot, Writer};
 use swarm_api::volumes::{Backup, Volume};
 use volume_copy::Progress;
 
 use super::calls::{Access, Call, IN_USE};
+use super::capture::capture;
+use super::dump::Dumper;
 use super::{backup_of, has_status};
 use crate::swarm::{Node, Result};
 
+/// Volumes whose files are backed up at the same instant, or one volume that a dump stands for.
+pub(super) struct Job {
+    pub(super) group: Vec<(Volume, Access)>,
+    pub(super) dumper: Option<Dumper>,
+}
+
 impl Node {
-    /// Checks that a volume can be backed up, before anything is copied or paused for it.
+    /// Checks that a volume can be backed up, before anything is read or paused for it.
     pub(super) async fn open_for_backup(&self, volume: &Volume) -> Result<Access> {
         swarm_agent::volumes::data_directory(&self.membership.engine_socket(), volume).await?;
         self.call_gateway_for(Call::OpenForBackup {
@@ -29,19 +35,23 @@ impl Node {
         Ok(snapshots.iter().map(backup_of).collect())
     }
 
-    /// Uploads a staged copy.
-    pub(super) async fn upload(
-        self: &Arc<Self>,
-        access: &Access,
-        copy: PathBuf,
-        time: SystemTime,
-    ) -> Result<Backup> {
-        let writer = access.writer.clone();
-        let progress = Progress::default();
-        let snapshot = self.with_repository(access, &progress, move |repository, bridge| {
-            Writer::new(repository, &writer, &|| bridge.check()).back_up(&copy, time.into(), Vec::new())
-        });
-        let backup = backup_of(&snapshot.await?);
+    /// Backs up the volumes of a job, and adds each finished backup to `backups`.
+    pub(super) async fn run_job(self: &Arc<Self>, job: &Job, backups: &mut Vec<Backup>) -> Result<()> {
+        if let (Some(dumper), [(volume, access)]) = (&job.dumper, &job.group[..]) {
+            let snapshot = self.back_up_dump(volume, access, dumper).await?;
+            backups.push(self.record_backup(access, &snapshot).await?);
+            return Ok(());
+        }
+        let (time, drafts) = capture(self, &job.group).await?;
+        for ((_, access), draft) in job.group.iter().zip(drafts) {
+            let snapshot = draft.finish(time).await?;
+            backups.push(self.record_backup(access, &snapshot).await?);
+        }
+        Ok(())
+    }
+
+    async fn record_backup(&self, access: &Access, snapshot: &Snapshot) -> Result<Backup> {
+        let backup = backup_of(snapshot);
         let finish = Call::Finish {
             volume: access.volume.clone(),
             place: access.place.clone(),
@@ -49,6 +59,21 @@ impl Node {
         };
         self.call_gateway_for::<()>(finish).await?;
         Ok(backup)
+    }
+
+    /// Checks a volume's repository, and returns the damage that it has.
+    pub(super) async fn find_damage(self: &Arc<Self>, volume: &Volume) -> Result<Option<String>> {
+        let access = self.open_for_backup(volume).await?;
+        let writer = access.writer.clone();
+        let progress = Progress::default();
+        let checked =
+            self.with_repository(&access, &progress, move |repository, bridge| {
+                match Writer::new(repository, &writer, &|| bridge.check()).check() {
+                    Err(Error::Damaged(damage)) => Ok(Some(damage)),
+                    outcome => outcome.map(|()| None),
+                }
+            });
+        checked.await
     }
 
     /// Deletes the backups that `new` has made obsolete. As with the store, a cluster counts only its own, because a

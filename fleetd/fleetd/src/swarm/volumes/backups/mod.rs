@@ -1,14 +1,17 @@
 //! Backs up the volumes that this machine holds, and restores backups for transfers.
 //!
 //! ```text
-//! volume ── copy, pause, copy the rest ──▶ staging ── restic's format ──▶ a manager ──▶ bucket
+//! volume ── changed files, or a dump ──▶ restic's format ──▶ a manager ──▶ bucket
 //! ```
 //!
 //! | module | runs on | job |
 //! | --- | --- | --- |
 //! | `holder` | the volume's machine | decides when to back up, and reports the outcomes |
-//! | `job`, `staging`, `pause` | the volume's machine | take one backup |
-//! | `restore` | the receiving machine | fills a transfer's directory |
+//! | `job` | the volume's machine | takes one backup, prunes and checks |
+//! | `capture`, `pause` | the volume's machine | read the files of one instant |
+//! | `dump`, `output` | the volume's machine | run a service's dump command |
+//! | `restore`, `load` | the receiving machine | fill a transfer's directory, from files or from a dump |
+//! | `recipe` | a manager | reads a service's commands for dumps |
 //! | `images` | the leader; any machine | saves the pushed images that services use; loads one that a task lacks |
 //! | `calls`, `storage` | any machine | reach a repository through a manager |
 //! | `gateway` | a manager | checks those calls against the volumes' records, and performs them |
@@ -20,13 +23,17 @@
 mod admin;
 mod bucket;
 mod calls;
+mod capture;
+mod dump;
 mod gateway;
 mod holder;
 mod images;
 mod job;
+mod load;
+mod output;
 mod pause;
+mod recipe;
 mod restore;
-mod staging;
 mod storage;
 
 pub(crate) use calls::BACKUP_PATH;
@@ -47,6 +54,8 @@ pub(in crate::swarm) struct VolumeBackups {
     upload_memory: Semaphore,
     /// Held while an image is loaded, since all of them pass through one directory.
     loading_image: Mutex<()>,
+    /// Held while a dump is loaded, for the same reason.
+    loading_dump: Mutex<()>,
 }
 
 impl Default for VolumeBackups {
@@ -55,6 +64,7 @@ impl Default for VolumeBackups {
             holder: holder::Holder::default(),
             upload_memory: Semaphore::new(restic_format::MAX_OBJECT),
             loading_image: Mutex::default(),
+            loading_dump: Mutex::default(),
         }
     }
 }

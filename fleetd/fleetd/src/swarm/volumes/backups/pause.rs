@@ -33,6 +33,8 @@ pub(super) struct Container {
 #[serde(rename_all = "PascalCase")]
 struct Mount {
     name: Option<String>,
+    #[serde(default)]
+    destination: String,
 }
 
 impl Container {
@@ -42,6 +44,16 @@ impl Container {
 
     pub(super) fn label(&self, name: &str) -> Option<&str> {
         self.labels.as_ref()?.get(name).map(String::as_str)
+    }
+
+    /// Returns the name of the volume with this mount point.
+    pub(super) fn volume_at(&self, path: &str) -> Option<&str> {
+        self.mounts
+            .iter()
+            .flatten()
+            .find(|mount| Path::new(&mount.destination) == Path::new(path))?
+            .name
+            .as_deref()
     }
 
     /// Returns the names of the container's volumes.

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use backup_core::retention::Disk;
-use restic_format::{Error, Id};
+use restic_format::{Error, Id, Snapshot};
 use swarm_api::volumes::BackupSource;
 use volume_copy::Progress;
 
@@ -52,9 +52,26 @@ impl Node {
             access = self.call_gateway_for(Call::OpenForRestore { volume: source.volume_id.clone() }) => access?,
             () = until_cancelled(&progress) => anyhow::bail!("it was cancelled"),
         };
+        let snapshot =
+            self.with_repository(&access, &progress, move |repository, _| repository.snapshot(id)).await?;
+        if snapshot.is_dump() {
+            self.load_dump(&access, snapshot, directory, &progress).await
+        } else {
+            self.download(&access, snapshot, directory, &progress).await
+        }
+    }
+
+    /// Replaces the contents of `directory` with a snapshot's files, and syncs it.
+    pub(super) async fn download(
+        self: &Arc<Self>,
+        access: &Access,
+        snapshot: Snapshot,
+        directory: &Path,
+        progress: &Progress,
+    ) -> Result<()> {
         let directory = directory.to_owned();
-        self.with_repository(&access, &progress.clone(), move |repository, bridge| {
-            let snapshot = repository.snapshot(id)?;
+        let progress = progress.clone();
+        self.with_repository(access, &progress.clone(), move |repository, bridge| {
             let could_not = |action, source| Error::File { action, path: directory.clone(), source };
             // `syncfs` reports only the errors since its descriptor was opened.
             let opened = empty(&directory).and_then(|()| std::fs::File::open(&directory));
@@ -75,7 +92,7 @@ impl Node {
     }
 }
 
-async fn until_cancelled(progress: &Progress) {
+pub(super) async fn until_cancelled(progress: &Progress) {
     while !progress.is_cancelled() {
         tokio::time::sleep(CANCEL_CHECK_INTERVAL).await;
     }

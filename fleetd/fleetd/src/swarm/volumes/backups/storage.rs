@@ -57,7 +57,13 @@ impl Route {
         let abandoned = CancelOnDrop(Progress::default());
         let signals = [progress, abandoned.0.clone()];
         let bridge = Bridge { route: Arc::new(self), runtime: Handle::current(), signals };
-        tokio::task::spawn_blocking(move || work(&bridge)).await?.map_err(|error| match error {
+        let work = move || {
+            let outcome = work(&bridge);
+            // The catalog of a large volume has taken hundreds of megabytes.
+            heap_trim::trim();
+            outcome
+        };
+        tokio::task::spawn_blocking(work).await?.map_err(|error| match error {
             restic_format::Error::Caller(error) => {
                 error.downcast::<Failed>().map_or_else(anyhow::Error::from_boxed, |failed| failed.0)
             }
@@ -148,6 +154,17 @@ impl Storage for Bridge {
     }
 
     fn delete(&self, path: &str) -> restic_format::Result<()> {
+        // The lock of cancelled work would keep a user's restic waiting.
+        if self.check().is_err() && path.starts_with("locks/") {
+            let route = Arc::clone(&self.route);
+            let action = Action::Delete(path.to_owned());
+            self.runtime.spawn(async move {
+                if let Err(error) = route.perform(action, Bytes::new()).await {
+                    tracing::info!(%error, "a lock stays until the next backup");
+                }
+            });
+            return Ok(());
+        }
         self.perform(Action::Delete(path.to_owned()), Bytes::new()).map(drop).map_err(failed)
     }
 }
