@@ -4,10 +4,9 @@ mod ls;
 mod restore;
 
 use std::process::ExitCode;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use machine_cluster::kv::eventually;
 use machine_cluster::moved;
 use machine_control::context::Context;
 use machine_control::failure::Failure;
@@ -16,11 +15,7 @@ use swarm_api::volumes::{Condition, VolumeStatus};
 use volume_health::Listing;
 
 use super::tools::only_cluster;
-use crate::volumes::{self, Volumes, is_same_machine, select, watch};
-
-const POLL_INTERVAL: Duration = Duration::from_millis(400);
-/// How long the managers may fail to answer while a backup runs.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(120);
+use crate::volumes::{self, Volumes, backup, is_same_machine, select, watch};
 
 /// Arguments of `volume`.
 #[derive(Debug, Args)]
@@ -86,7 +81,11 @@ pub(crate) fn run(context: &Context, args: &VolumeArgs) -> Result<ExitCode, Fail
     match &args.action {
         Action::Ls(args) => ls::run(volumes, listing, args),
         Action::Move(args) => start_move(volumes, named(volumes, listing, &args.volume)?, args),
-        Action::Backup(args) => back_up(volumes, named(volumes, listing, &args.volume)?, args),
+        Action::Backup(args) => backup::take(
+            volumes,
+            &[&named(volumes, listing, &args.volume)?.volume],
+            Duration::from_secs(args.timeout),
+        ),
         Action::Backups(args) => restore::list(volumes, listing, args),
         Action::Restore(args) => restore::run(volumes, listing, args),
         Action::Rm(args) => remove(volumes, named(volumes, listing, &args.volume)?, args),
@@ -144,36 +143,6 @@ fn cancel(volumes: &Volumes<'_>, status: &VolumeStatus) -> Result<(), Failure> {
         volume.title()
     );
     Ok(())
-}
-
-fn back_up(volumes: &Volumes<'_>, status: &VolumeStatus, args: &Backup) -> Result<(), Failure> {
-    let name = status.volume.title();
-    let id = &status.volume.id;
-    let failed = |failure: Failure| failure.within(&format!("could not back up {name}"));
-    let unwatched = |failure: Failure| {
-        failure
-            .within(&format!("stopped waiting for the backup of {name}, which the cluster continues"))
-            .hint(format!("{} shows when it has finished", volumes.command("ls")))
-    };
-    let requested = volumes.start_backup(id).map_err(failed)?;
-    let start = Instant::now();
-    while start.elapsed() < Duration::from_secs(args.timeout) {
-        std::thread::sleep(POLL_INTERVAL);
-        let status = eventually(volumes.context, ANSWER_TIMEOUT, || volumes.find(id)).map_err(unwatched)?;
-        let status = status.ok_or_else(|| failed(Failure::new("it was removed meanwhile")))?;
-        if let Some(backup) = status.volume.last_backup.filter(|backup| backup.time >= requested) {
-            eprintln!(
-                "Backed up {name} as of {}: {}",
-                select::format_time(backup.time),
-                volumes::size(backup.bytes)
-            );
-            return Ok(());
-        }
-        if !status.backup_error.is_empty() {
-            return Err(failed(Failure::new(status.backup_error)).hint("its earlier backups are unchanged"));
-        }
-    }
-    Err(unwatched(Failure::new(format!("it has not ended after {} s", args.timeout))))
 }
 
 fn remove(volumes: &Volumes<'_>, status: &VolumeStatus, args: &Remove) -> Result<(), Failure> {

@@ -1,6 +1,7 @@
 //! A cluster's volumes, as the workstation sees and changes them. The managers store and perform every operation, so a
 //! command only requests one and then watches it.
 
+pub(crate) mod backup;
 pub(crate) mod departure;
 pub(crate) mod lost;
 pub(crate) mod select;
@@ -24,6 +25,8 @@ const READ_TIMEOUT: Duration = Duration::from_secs(10);
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(30);
 /// The timeout of a request for which a manager reads the bucket.
 const BUCKET_TIMEOUT: Duration = Duration::from_secs(120);
+/// The timeout of a request for which a manager reads all directories of a backup.
+const CHECK_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// A client for the volumes of one cluster.
 pub(crate) struct Volumes<'a> {
@@ -96,6 +99,11 @@ impl<'a> Volumes<'a> {
     /// Returns the backups of a volume, the oldest first.
     pub(crate) fn backups(&self, id: &str) -> Result<Vec<Backup>, Failure> {
         self.call(Method::GET, &format!("/volumes/{id}/backups"), &Value::Null, BUCKET_TIMEOUT)
+    }
+
+    /// Returns the newest backup of a volume. Fails if its directories cannot be read, or if the bucket has lost data.
+    pub(crate) fn checked_backup(&self, id: &str) -> Result<Option<Backup>, Failure> {
+        self.call(Method::GET, &format!("/volumes/{id}/checked-backup"), &Value::Null, CHECK_TIMEOUT)
     }
 
     /// Returns every volume that has a backup in the cluster's bucket.

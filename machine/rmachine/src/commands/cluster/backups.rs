@@ -19,6 +19,7 @@ use serde_json::json;
 
 use super::bucket::{self, Provider};
 use crate::table::align;
+use crate::volumes;
 
 /// Arguments of `cluster backups`.
 #[derive(Debug, Args)]
@@ -38,11 +39,11 @@ enum Action {
     Set(Set),
     /// List the backups on the managers and in the bucket
     Ls(List),
-    /// Take a backup on each manager, and upload one of the backups
+    /// Take a backup on each manager, upload one, and back up the volumes
     Now {
         /// Name of the cluster
         cluster: MachineName,
-        /// Seconds to wait for each manager
+        /// Seconds to wait for each step
         #[arg(long, default_value_t = 1800, value_name = "SECONDS")]
         timeout: u64,
     },
@@ -106,6 +107,7 @@ pub(super) fn run(context: &Context, Backups { action }: &Backups) -> Result<Exi
                     names::file(report.disk.newest.unwrap_or_default())
                 );
             }
+            volumes::backup::take_all(context, cluster, Duration::from_secs(*timeout))?;
         }
     }
     Ok(ExitCode::SUCCESS)

@@ -311,12 +311,12 @@ impl Plan {
     }
 }
 
-/// Fails unless the bucket has a backup of the volume now. A machine that is only off has the one other copy.
+/// Fails unless the bucket has a complete backup of the volume now. A machine that is only off has the one other copy.
 fn require_backup(context: &Context, entry: &Entry) -> Result<(), Failure> {
     let Entry { reference, status, .. } = entry;
-    let failure = match Volumes::of(context, &entry.cluster)?.backups(&status.volume.id) {
-        Ok(backups) if backups.is_empty() => Failure::new("the bucket has no backup of it"),
-        Ok(_) => return Ok(()),
+    let failure = match Volumes::of(context, &entry.cluster)?.checked_backup(&status.volume.id) {
+        Ok(None) => Failure::new("the bucket has no backup of it"),
+        Ok(Some(_)) => return Ok(()),
         Err(failure) => failure,
     };
     let machine = &status.volume.hostname;

@@ -181,7 +181,10 @@ fn a_rehearsal_leaves_the_original_alone(cloud: &Cloud) {
 
 fn everything_is_lost(cloud: &Cloud) {
     // One volume, and another's newest backup, are younger than the store's backup.
-    cloud.ok("rmachine kvctl put greeting hello; rmachine cluster backups now prod");
+    cloud.prints(
+        "rmachine kvctl put greeting hello; rmachine cluster backups now prod",
+        "Backed up shop_uploads",
+    );
     cloud.ok(&format!(
         "sed -i 's|:/uploads|&, thumbs:/thumbs|; s/uploads: {{}}/&, thumbs: {{}}/' compose.yaml; {APPLY}"
     ));
