@@ -5,6 +5,7 @@ mod applications;
 mod arm64;
 mod bad_config;
 mod bad_input;
+mod bucket;
 mod changes;
 mod cluster;
 mod company_network;

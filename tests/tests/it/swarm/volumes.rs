@@ -1,9 +1,11 @@
-//! Tests that a volume moves between machines with our image, and is whole after a power cut.
+//! Tests that a volume moves between machines with our image, is whole after a power cut, and comes back from its backup.
 
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use system_tests::{Cluster, busybox, eventually};
+use system_tests::{Cluster, busybox, eventually, ran};
+
+use crate::bucket::{self, Bucket};
 
 const TIMEOUT: Duration = Duration::from_secs(120);
 const CREATE: &str = "service create -q --no-resolve-image --stop-grace-period 0s --name db \
@@ -11,6 +13,8 @@ const CREATE: &str = "service create -q --no-resolve-image --stop-grace-period 0
 
 #[test]
 fn a_volume_moves_survives_a_power_cut_and_leaves_with_its_server() -> Result<()> {
+    ensure!(test_kit::own_mounts_and_network(), "this test needs root");
+    let bucket = Bucket::new()?;
     let cluster = Cluster::create("demo", &["a", "w"], &["--managers=1"])?;
     let here = &cluster.here;
     let image = busybox(here.store())?;
@@ -41,7 +45,22 @@ fn a_volume_moves_survives_a_power_cut_and_leaves_with_its_server() -> Result<()
     here.rmachine(&["start", "w"])?;
     reads("w", "first\n")?;
 
+    // The worker reaches the bucket through the manager. Its service is paused, because the file has just changed.
+    bucket.start()?;
+    let key = here.store().join("backup.key");
+    let recipient = here.rmachine(&["cluster", "backups", "keygen", &key.to_string_lossy()])?;
+    let mut set =
+        here.command(&["cluster", "backups", "set", "demo", "--every", "off", "--to", "s3://backups/demo"]);
+    set.args(["--endpoint", bucket::ENDPOINT, "--recipient", recipient.trim()]).envs(bucket::VARIABLES);
+    ran(&mut set)?.stdout_if_ok("cluster backups set")?;
+    here.rmachine(&["volume", "backup", "data"])?;
     in_task("w", "echo second >>/data/rows")?;
+    here.rmachine(&["cluster", "backups", "now", "demo"])?;
+    in_task("w", "echo mistake >/data/rows")?;
+    here.rmachine(&["volume", "restore", "-y", "data"])?;
+    reads("w", "first\nsecond\n")?;
+
+    in_task("w", "echo third >>/data/rows")?;
     here.rmachine(&["rm", "-y", "w"])?;
-    reads("a", "first\nsecond\n")
+    reads("a", "first\nsecond\nthird\n")
 }
