@@ -1,5 +1,5 @@
 //! Runs the examples of swarm-tests against the image's daemons. They measure how the routing mesh and a floating
-//! address recover after a machine is killed, and how fast a volume moves.
+//! address recover after a machine is killed, and how fast a volume moves and is backed up.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -19,7 +19,16 @@ pub(super) fn mesh_figures() -> Result<Value> {
 }
 
 pub(super) fn move_figures() -> Result<Value> {
-    let mut bench = example("moves", &programs()?);
+    figures_on_new_disk(example("moves", &programs()?))
+}
+
+pub(super) fn backup_figures() -> Result<Value> {
+    let programs = programs()?;
+    crate::kube_suites::install_backup_tools()?;
+    figures_on_new_disk(example("backups", &programs))
+}
+
+fn figures_on_new_disk(mut bench: Command) -> Result<Value> {
     let runner = json!([cargo::root().join("xtask/projects/on-new-disk"), cargo::target_dir()]);
     bench.arg("--config").arg(format!("target.'cfg(unix)'.runner = {runner}"));
     // The usual mount point is below `/run`, which each node replaces with its own.
