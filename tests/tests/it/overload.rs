@@ -12,7 +12,7 @@ use test_kit::{Daemon, Wait};
 const MACHINES: [&str; 3] = ["a", "b", "c"];
 const LOOPS_PER_CPU: usize = 4;
 const LIMIT: Duration = Duration::from_secs(900);
-const STACK: &str = include_str!("../../../xtask/src/demo/stack.yml");
+const STACK: &str = include_str!("../../../xtask/src/demo/compose.yaml");
 const UNIT: &str = "[Service]\nExecStart=/bin/sleep 1d\n";
 
 #[test]
