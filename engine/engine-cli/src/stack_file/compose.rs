@@ -18,6 +18,9 @@ use crate::spec::items;
 const OFTEN_HARMLESS: [&str; 7] =
     ["build", "container_name", "depends_on", "expose", "external_links", "links", "mac_address"];
 
+/// The end of a message about a mounted path, which machines cannot see unless it is shared with them.
+pub(crate) const LOCAL_PATH: &str = "is a path of this computer";
+
 /// Returns a message for each difference in `file`, which must be a valid stack file. `dot_env` has the lines of the
 /// `.env` in `directory`.
 pub(crate) fn differences(
@@ -43,7 +46,7 @@ pub(crate) fn differences(
     }
     for (name, volume) in forms::entries(&root["volumes"], "volumes")? {
         if text(&volume["driver_opts"]["device"]).starts_with(['.', '~']) {
-            found.push(format!("volumes.{name}: the device is a path of this computer"));
+            found.push(format!("volumes.{name}: the device {LOCAL_PATH}"));
         }
     }
     for line in dot_env {
@@ -109,7 +112,7 @@ fn service_differences(service: &Value, root: &Value) -> Vec<String> {
             }
             _ => None,
         };
-        found.extend(source.map(|source| format!("{source} is a path of this computer")));
+        found.extend(source.map(|source| format!("{source} {LOCAL_PATH}")));
     }
     found
 }

@@ -96,6 +96,13 @@ pub struct CheckedStack {
     pub needs_compose: Vec<String>,
 }
 
+impl CheckedStack {
+    /// Accepts the mounted paths of this computer, for machines that see them through a share.
+    pub fn accept_local_paths(&mut self) {
+        self.needs_compose.retain(|reason| !reason.ends_with(compose::LOCAL_PATH));
+    }
+}
+
 /// Checks a stack's files without an engine. Unlike in a deploy, it is an error if a variable is not set and has no
 /// default, or if a port is limited to a host address.
 pub fn check_stack(name: &str, paths: &[String]) -> Result<CheckedStack, String> {

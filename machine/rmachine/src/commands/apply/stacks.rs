@@ -35,7 +35,7 @@ pub(super) struct Stack {
 }
 
 impl Stack {
-    fn read(entry: &file::Stack) -> Result<Self, Failure> {
+    fn read(entry: &file::Stack, has_shares: bool) -> Result<Self, Failure> {
         let project = Project::of_stack(&entry.name, &entry.files);
         let (mut deployment, mut warnings) = match project.read() {
             // An empty password is more likely a job's missing secret than an intention.
@@ -46,7 +46,7 @@ impl Stack {
                 )));
             }
             Ok(read) => (read.deployment, read.warnings),
-            Err(error) => read_without_compose(entry, error)?,
+            Err(error) => read_without_compose(entry, has_shares, error)?,
         };
         for service in &mut deployment.services {
             let names_image = service.image != format!("{}-{}", entry.name, service.key);
@@ -114,9 +114,16 @@ impl Stack {
 }
 
 /// Reads a stack's files as `docker stack deploy` does, after Compose has failed with `error`.
-fn read_without_compose(entry: &file::Stack, error: ReadError) -> Result<(Deployment, Vec<String>), Failure> {
+fn read_without_compose(
+    entry: &file::Stack,
+    has_shares: bool,
+    error: ReadError,
+) -> Result<(Deployment, Vec<String>), Failure> {
     let reasons = match engine_cli::check_stack(&entry.name, &entry.files) {
-        Ok(checked) => {
+        Ok(mut checked) => {
+            if has_shares {
+                checked.accept_local_paths();
+            }
             let reasons = checked.needs_compose;
             if reasons.is_empty() {
                 return Ok((compose_core::from_stack_specs(&entry.name, &checked.specs), checked.warnings));
@@ -133,8 +140,9 @@ fn read_without_compose(entry: &file::Stack, error: ReadError) -> Result<(Deploy
 }
 
 pub(super) fn read(input: &Input) -> Result<Vec<Stack>, Failure> {
+    let has_shares = input.file.groups.iter().any(|group| group.setting("mount").is_some());
     let read = |entry: &file::Stack| {
-        Stack::read(entry).map_err(|mut failure| {
+        Stack::read(entry, has_shares).map_err(|mut failure| {
             let evidence = std::mem::take(&mut failure.evidence);
             let mut failure = input.at(&entry.at, failure);
             failure.evidence = evidence;
