@@ -22,6 +22,7 @@ use net_transport::tls::Tls;
 use scaled_timeout::scaled;
 use serde_json::Value;
 use tokio::net::UnixListener;
+use tokio::runtime::Runtime;
 use tokio::task::JoinSet;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
@@ -32,6 +33,9 @@ pub(crate) struct Manager {
     pub(crate) machine: Machine,
     url: String,
     tls: Tls,
+    /// Queries share this client's connection, because a deployment sends dozens, and a handshake costs more than each.
+    client: Client,
+    runtime: Runtime,
 }
 
 impl Manager {
@@ -53,7 +57,9 @@ impl Manager {
     pub(crate) fn at(machine: Machine) -> Result<Self, Failure> {
         let url = machine.url()?.replacen("tcp://", "https://", 1);
         let tls = Tls::from_rustls(Arc::new(engine::client_config(&machine.place.dir)?));
-        let manager = Self { machine, url, tls };
+        let remote = Remote::at(url.clone(), Some(tls.clone()), None, 1, scaled(REQUEST_TIMEOUT));
+        let client = Client::new(remote, scaled(REQUEST_TIMEOUT), MAX_RESPONSE);
+        let manager = Self { machine, url, tls, client, runtime: tasks::runtime()? };
         manager.call(async |engine| engine.call(&Request::get("/_ping")).await)?;
         Ok(manager)
     }
@@ -164,13 +170,13 @@ impl Manager {
         &self,
         work: impl AsyncFnOnce(&Client) -> Result<T, engine_client::Error>,
     ) -> Result<T, Failure> {
-        tasks::runtime()?.block_on(async {
-            let remote =
-                Remote::at(self.url.clone(), Some(self.tls.clone()), None, 1, scaled(REQUEST_TIMEOUT));
-            work(&Client::new(remote, scaled(REQUEST_TIMEOUT), MAX_RESPONSE))
-                .await
-                .map_err(|error| self.failure(&error))
-        })
+        let outcome = self.runtime.block_on(async {
+            let outcome = work(&self.client).await;
+            // The connection's task runs only within this call, and must become ready for the next request.
+            tokio::task::yield_now().await;
+            outcome
+        });
+        outcome.map_err(|error| self.failure(&error))
     }
 
     pub(crate) fn failure(&self, error: &dyn std::error::Error) -> Failure {
