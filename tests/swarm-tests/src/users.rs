@@ -2,6 +2,10 @@
 
 use crate::{Node, built};
 
+/// The shell commands that give a user the current Docker client, with Compose and buildx.
+pub const CURRENT_DOCKER: &str = "clients=$(dirname $(realpath $(command -v docker-current))); PATH=$clients:$PATH; \
+    unset DOCKER_BUILDKIT; mkdir -p ~/.docker; ln -sfn $clients/cli-plugins ~/.docker/cli-plugins";
+
 /// A user of the cluster. The user's commands find rmachine in `PATH`, and the credential's directory in `$KEYS`.
 pub struct User<'a> {
     pub desk: &'a Node,

@@ -1,7 +1,7 @@
 //! Tests that a cluster keeps the images that are in no registry: pins, copies between machines, and removal.
 
-use swarm_tests::users::{User, first_token};
-use swarm_tests::{Lab, Node, machines};
+use swarm_tests::users::{CURRENT_DOCKER, User, first_token};
+use swarm_tests::{Desk, Lab, Node, eventually, machines};
 
 /// The name of the pushed image. The manager also has a registry at this address, which no other node reaches.
 const IMAGE: &str = "localhost:5000/web";
@@ -130,4 +130,92 @@ fn a_lost_copy_is_replaced([manager, worker, late]: &[Node; 3]) -> String {
     manager.must("docker service scale -d built=1");
     worker.wait_for(VERSIONS, "built");
     id
+}
+
+#[test]
+fn a_deployment_builds_on_the_cluster_and_restarts_only_what_has_changed() {
+    const COMPOSE: &str = "x-app: &app {stop_signal: KILL, deploy: {placement: {constraints: [node.hostname==node2]}, update_config: {monitor: 100ms}}}
+services:
+  web: {<<: *app, build: web, restart: always}
+  api: {<<: *app, build: api, image: localhost:1/api, restart: always}
+  jobs: {<<: *app, image: localhost:1/api, restart: always}";
+    let Some(lab) = Lab::new() else { return };
+    assert!(test_kit::has("docker-current"));
+    let [manager, worker] = machines::cluster(&lab);
+    let desk = lab.node();
+    let ana = User::log_in(&desk, "ana", &first_token(&manager, "ana"));
+    let write = |service: &str, version: &str| {
+        desk.must(&format!(
+            "mkdir -p shop/{service}; cd shop/{service}; echo {version} >version; \
+             printf 'FROM busybox\\nCOPY version /\\nRUN date >/built\\nCMD [\"sleep\", \"999\"]' >Dockerfile"
+        ));
+    };
+    let deploy = format!("{CURRENT_DOCKER}; cd ../../shop; rmachine deploy --yes");
+    let versions = format!("{VERSIONS} -n 1 | sort | xargs");
+    let containers = |service: &str| worker.must(&format!("docker ps -q -f name=shop_{service}"));
+    write("web", "web1");
+    write("api", "api1");
+    std::fs::write(desk.dir().join("shop/compose.yaml"), COMPOSE).unwrap();
+    desk.stop_engine();
+    ana.must(&deploy);
+    assert_eq!(worker.must(&versions), "api1 api1 web1");
+    let before = [containers(""), containers("web")];
+    desk.must("touch shop/*/*");
+    ana.must(&deploy);
+    assert_eq!(containers(""), before[0]);
+
+    write("api", "api2");
+    ana.must(&deploy);
+    worker.wait_for(&versions, "api2 api2 web1");
+    assert_eq!(containers("web"), before[1]);
+    manager.must("docker service rollback -d shop_api");
+    worker.wait_for(&versions, "api1 api2 web1");
+
+    desk.must("printf '\\nRUN false' >>shop/web/Dockerfile");
+    ana.refuses(&deploy, "the build has failed");
+    assert_eq!(containers("web"), before[1]);
+
+    // The role `deploy` builds with its own engine.
+    write("web", "web2");
+    desk.start_engine();
+    ana.add("ci", "--role deploy").must(&deploy);
+    worker.wait_for(&versions, "api2 api2 web2");
+}
+
+#[test]
+fn an_image_that_no_machine_has_comes_from_the_backups() {
+    const FLEET: &str = "curl -fsS --unix-socket /run/fleet.sock http://fleet/fleet/v1";
+    let Some(lab) = Lab::new() else { return };
+    let [manager, worker] = machines::cluster(&lab);
+    let desk = Desk::start(&lab);
+    let id = worker.must(&build("built", "built"));
+    manager.must(&format!(
+        "{CREATE} --name built --no-resolve-image --replicas 0 --constraint node.hostname==node2 \
+         --container-label rmachine.image-id={id} built"
+    ));
+    manager.must(&format!(
+        "{FLEET}/backups/settings -X PUT -d '{}'; {FLEET}/backups -X POST",
+        desk.settings(3600, 2)
+    ));
+    eventually("the leader saves the image", || manager.log().contains("image backed up"));
+    for node in [&manager, &worker] {
+        node.wait_for("docker images -q cluster.invalid/built | wc -l", "1");
+    }
+    for node in [&manager, &worker] {
+        node.must(&format!("docker rmi -f {id}"));
+    }
+    manager.must("docker service scale -d built=1");
+    worker.wait_for(VERSIONS, "built");
+    manager.wait_for("docker images -q cluster.invalid/built | wc -l", "1");
+
+    // Another image with the pinned name is never run instead.
+    worker.must("docker tag busybox built");
+    manager.must(&format!(
+        "{CREATE} --name lost --no-resolve-image --container-label rmachine.image-id=sha256:{:064} built",
+        0
+    ));
+    manager.wait_for(
+        "docker service ps lost --no-trunc | grep -m 1 -o 'deploy or push it again'",
+        "deploy or push it again",
+    );
 }
