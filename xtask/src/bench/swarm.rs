@@ -1,5 +1,5 @@
 //! Runs the examples of swarm-tests against the image's daemons. They measure how the routing mesh and a floating
-//! address recover after a machine is killed, and how fast a volume moves and is backed up.
+//! address recover after a machine is killed, and the speed of moves, backups and deployments.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -33,6 +33,11 @@ fn figures_on_new_disk(mut bench: Command) -> Result<Value> {
     bench.arg("--config").arg(format!("target.'cfg(unix)'.runner = {runner}"));
     // The usual mount point is below `/run`, which each node replaces with its own.
     figures_of(bench.env("MOUNT_POINT", "/var/tmp/swarm-bench"))
+}
+
+pub(super) fn deploy_figures() -> Result<Value> {
+    let mut bench = example("deploy", &programs()?);
+    figures_of(bench.arg("--").arg(crate::current_docker::dockerd()?))
 }
 
 /// Builds the daemons, and returns a directory that has each under its own name.
