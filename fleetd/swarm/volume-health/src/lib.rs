@@ -194,6 +194,8 @@ fn loss(status: &VolumeStatus) -> Option<String> {
         return None;
     }
     match status.condition {
+        // Kubernetes deletes the directory of a deleted claim a moment before its record goes.
+        _ if volume.persistent_volume().is_some() && volume.claim.is_empty() => None,
         Condition::Missing => Some(format!("its data is missing on {}", volume.hostname)),
         Condition::MachineRemoved if !volume.users.is_empty() && !volume.per_machine => {
             Some(format!("its machine {} was removed", volume.hostname))

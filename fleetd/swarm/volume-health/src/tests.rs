@@ -133,3 +133,14 @@ fn the_metrics_have_the_last_backup_and_the_problems() {
          rmachine_volume_problems{volume=\"data\",volume_id=\"v1\",holder=\"a\"} 1\n"
     );
 }
+
+#[test]
+fn a_claims_directory_is_missed_only_while_the_claim_exists() {
+    let mut status = healthy();
+    status.volume.name = "pv/pvc-1".into();
+    status.volume.claim = "shop/data".into();
+    status.condition = Condition::Missing;
+    assert!(problems(&status, Uploads::Off)[0].contains("`kubectl delete -n shop pvc/data`"));
+    status.volume.claim.clear();
+    assert_eq!(problems(&status, Uploads::Off), [""; 0]);
+}
