@@ -1,6 +1,6 @@
 //! Translates the entries of a service's `volumes`: named volumes, paths of the machine, and paths of the workstation.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use serde_json::{Value, json};
@@ -33,6 +33,17 @@ pub(crate) fn translate(project: &mut Project<'_>, draft: &mut Draft<'_>, mounts
                 None
             }
         };
+        if let Some(other) = mounts.sharer(draft.key, mount) {
+            let note = format!(
+                "{other} sees the same files only if both run on one machine; use a named volume, or the same \
+                 `deploy.placement` for both"
+            );
+            project.report.note(&mount.path, note);
+        }
+        let inner = inner_volumes(project, mount, mounts.of_service(draft.key));
+        // The engine creates the inner mount points in the empty directory that stands for a missing one.
+        let is_read_only = mount.model["read_only"] == true && inner.is_empty();
+        inner.into_iter().for_each(|spec| push(&mut draft.spec, "C.Mounts", spec));
         let Some(mut spec) = spec else { continue };
         let target = text(&mount.model["target"]);
         if !target.starts_with('/') {
@@ -40,11 +51,40 @@ pub(crate) fn translate(project: &mut Project<'_>, draft: &mut Draft<'_>, mounts
             project.report.refuse(&mount.path, problem, "begin it with a slash");
         }
         spec["Target"] = literal(&target, &mount.path, &mut project.report).into();
-        if mount.model["read_only"] == true {
+        if is_read_only {
             spec["ReadOnly"] = true.into();
         }
         push(&mut draft.spec, "C.Mounts", spec);
     }
+}
+
+/// Returns mounts for the volumes within a directory that travels, so that the service sees their present data there and
+/// not the workstation's copy. `own` has all mounts of the service.
+fn inner_volumes(project: &mut Project<'_>, mount: &Mount, own: &[Mount]) -> Vec<Value> {
+    let Some(local) = &mount.local else { return Vec::new() };
+    let outer = PathBuf::from(text(&mount.model["target"]));
+    let mut specs = Vec::new();
+    for volume in &project.deployment.volumes {
+        let Some(origin) = volume.origin.as_ref().filter(|origin| origin.path != local.path) else {
+            continue;
+        };
+        let Ok(inner) = origin.path.strip_prefix(&local.path) else { continue };
+        let target = outer.join(inner);
+        let mut others = own.iter().map(|other| PathBuf::from(text(&other.model["target"])));
+        if others.any(|other| other != outer && other.starts_with(&outer) && target.starts_with(&other)) {
+            continue;
+        }
+        let mut options = json!({ "NoCopy": true, "Labels": { NAMESPACE_LABEL: project.deployment.name } });
+        if matches!(project.files.entry(&origin.path), Ok(Entry::File { .. })) {
+            options["Subpath"] = swarm_api::settings::CONTENT.into();
+        }
+        let target = literal(&target.to_string_lossy(), &mount.path, &mut project.report);
+        project.report.note(&mount.path, format!("{target} shows the volume {}", volume.name));
+        specs.push(
+            json!({ "Type": "volume", "Source": volume.name, "Target": target, "ReadOnly": true, "VolumeOptions": options }),
+        );
+    }
+    specs
 }
 
 fn volume(project: &mut Project<'_>, mount: &Mount) -> Value {
@@ -141,6 +181,18 @@ fn from_workstation(
             .note(&mount.path, "`propagation` and `recursive` have no effect on a path of the workstation");
     }
     if let Some(spec) = in_volume(project, mount, local) {
+        let context = text(&project.model["services"][draft.key]["build"]["context"]);
+        if Path::new(&context).starts_with(&local.path) {
+            let problem = format!(
+                "{} holds the service's sources, and as a volume would keep their first version forever",
+                local.portable
+            );
+            project.report.refuse(
+                &mount.path,
+                problem,
+                "remove the mount, or add `:ro` wherever it is mounted",
+            );
+        }
         return Some(spec);
     }
     let name = &local.portable;
@@ -151,12 +203,7 @@ fn from_workstation(
             .note(&mount.path, format!("{name} does not exist, so the service sees an empty directory"));
         return Some(json!({ "Type": "tmpfs", "TmpfsOptions": { "Mode": 0o755 } }));
     }
-    let mut origins = project.deployment.volumes.iter().filter_map(|volume| volume.origin.as_ref());
-    let note = if origins.any(|origin| origin.path.starts_with(&local.path)) {
-        format!(
-            "{name} travels with the stack, and does not show what services write to the volumes within it"
-        )
-    } else if mount.model["read_only"] == true {
+    let note = if mount.model["read_only"] == true {
         format!("{name} travels with the stack")
     } else {
         format!(
@@ -218,7 +265,8 @@ fn in_volume(project: &mut Project<'_>, mount: &Mount, local: &Local) -> Option<
             options["Subpath"] = swarm_api::settings::CONTENT.into();
         }
         format!(
-            "{portable} becomes the volume {name}, and is copied only once; with `:ro`, every edit would travel"
+            "{portable} becomes the volume {name}, and is copied only once; if the service only reads it, `:ro` sends \
+             every edit"
         )
     };
     project.report.note(&mount.path, note);

@@ -9,6 +9,7 @@ use std::path::{Component, Path, PathBuf};
 use serde_json::{Value, json};
 
 use crate::fields::{entries, items, text};
+use crate::mounts::is_system;
 use crate::project::{Project, unescape};
 use crate::{Entry, Origin, Volume};
 
@@ -101,6 +102,23 @@ impl Mounts {
 
     pub(crate) fn of_service(&self, key: &str) -> &[Mount] {
         self.0.get(key).map_or(&[], Vec::as_slice)
+    }
+
+    /// Returns the key of another service that mounts a path of the machine around or within that of `mount`, if one of
+    /// the two writes to it.
+    pub(crate) fn sharer(&self, key: &str, mount: &Mount) -> Option<&str> {
+        let source_of = |it: &Mount| {
+            let source = text(&it.model["source"]);
+            (it.model["type"] == "bind" && it.local.is_none() && !is_system(&source))
+                .then(|| PathBuf::from(source))
+        };
+        let own = source_of(mount)?;
+        let shares = |other: &Mount| {
+            let is_written = [mount, other].iter().any(|it| it.model["read_only"] != true);
+            is_written && source_of(other).is_some_and(|its| its.starts_with(&own) || own.starts_with(&its))
+        };
+        let mut others = self.0.iter().filter(|(other, _)| *other != key);
+        others.find(|(_, mounts)| mounts.iter().any(shares)).map(|(other, _)| other.as_str())
     }
 
     /// Gives a service the mounts of those in its `volumes_from`. `visited` ends a cycle, which the order reports.

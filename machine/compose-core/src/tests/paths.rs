@@ -31,6 +31,21 @@ fn a_reader_shares_the_volume_of_a_writer() {
 }
 
 #[test]
+fn a_reader_of_an_outer_directory_sees_the_volumes_within_it() {
+    let model = json!({ "services": {
+        "backup": { "volumes": [bind("./data", "/src", true)] },
+        "db": { "volumes": [bind("./data", "/all", true), bind("./data/db", "/all/db", false)] },
+    } });
+    let deployment = attempt(model, &[("data/", "", 0), ("data/db/", "", 0)]).unwrap();
+    let mounts = |key| {
+        let mounts = container_of(&deployment, key)["Mounts"].as_array().unwrap().iter();
+        mounts.map(|it| json!([it["Source"], it["Target"], it["ReadOnly"]])).collect::<Value>()
+    };
+    assert_eq!(mounts("backup"), json!([["shop_dir-data-db", "/src/db", true]]));
+    assert_eq!(mounts("db"), json!([["shop_dir-data-db", "/all/db", null]]));
+}
+
+#[test]
 fn single_files_travel_unless_they_hold_data() {
     let files = [
         ("a.conf", "a", 0o664),
@@ -79,6 +94,28 @@ fn an_absolute_path_is_the_machines_even_within_the_project() {
     assert_eq!(container_of(&deployment, "proxy")["Mounts"][0]["BindOptions"], Value::Null);
     assert_eq!(service(&deployment, "proxy").spec["Labels"]["rmachine.volumes"], Value::Null);
     assert!(deployment.volumes.is_empty());
+}
+
+#[test]
+fn services_that_share_an_absolute_path_are_named() {
+    let model = json!({ "services": {
+        "proxy": { "volumes": [bind("/srv/up/public", "/www", true), bind("/etc/localtime", "/t", false)] },
+        "web": { "volumes": [bind("/srv/up", "/up", false), bind("/etc/localtime", "/t", false)] },
+    } });
+    let notes = attempt(model, &[]).unwrap().notes;
+    let places =
+        Vec::from_iter(notes.iter().filter(|it| it.text.contains("the same files")).map(|it| &it.path));
+    assert_eq!(places, ["services.proxy.volumes.0", "services.web.volumes.0"]);
+}
+
+#[test]
+fn a_volume_may_not_hide_the_sources_of_a_build() {
+    let mounting = |source| {
+        let web = json!({ "build": { "context": "./app" }, "volumes": [bind(source, "/app", false)] });
+        json!({ "services": { "web": web } })
+    };
+    assert_eq!(refusals(mounting("./app"), &[("app/", "", 0)]), ["services.web.volumes.0"]);
+    assert!(attempt(mounting("./app/uploads"), &[("app/", "", 0)]).is_ok());
 }
 
 #[test]
