@@ -276,12 +276,13 @@ impl Locator<'_, '_> {
         ))
     }
 
-    /// Returns the backed-up volume that a global service had on an earlier machine with the same host name.
+    /// Returns the backed-up volume that a global service had on an earlier machine with the same host name. That
+    /// machine may still seem to be up, because a restored store has its presence until the lease ends.
     fn predecessor(&self, machine: &str, name: &str) -> Option<&Volume> {
         self.records.named(name).find(|volume| {
             volume.per_machine
                 && volume.last_backup.is_some()
-                && !self.state.can_start_tasks(&volume.machine)
+                && volume.machine != machine
                 && volume.hostname == hostname(self.state, machine)
         })
     }
