@@ -220,6 +220,20 @@ fn restore_volumes(run: &Run<'_>, is_confirmed: bool) -> Result<(), Failure> {
             failure.hint("change that, for example with `docker service update`, and repeat this command")
         );
     }
+    let ask_which = |(old, newer): &(Volume, String)| {
+        let command = |verb: &str, id: &str| volumes.command(&format!("{verb} {id}"));
+        Failure::new(format!(
+            "volume {} was created again after the store's backup, so its services wait",
+            old.title()
+        ))
+        .hint(format!(
+            "for the newer data, run {} and then {}; for the older data, run {}; then repeat this command",
+            command("restore", newer),
+            command("rm", &old.id),
+            command("restore", &old.id)
+        ))
+    };
+    Failure::join(selection.replaced.iter().map(ask_which).collect()).map_or(Ok(()), Err)?;
     if !selection.lacking.is_empty() {
         return Err(Failure::new(format!("the bucket has no backup of {}", selection.lacking.join(", ")))
             .hint(format!(
@@ -250,6 +264,14 @@ fn start(
             if has_namesake { deadline.saturating_duration_since(Instant::now()) } else { Duration::ZERO };
         return attempt(&volume.hostname, limit).or_else(|failure| {
             volumes.context.cancel().check()?;
+            if has_namesake {
+                let subject = format!("could not restore {}@{}", volume.name, volume.hostname);
+                let forget = volumes.command(&format!("rm {}", volume.id));
+                return Err(Failure::new(format!(
+                    "{subject}, which {forget} would give up: {}",
+                    failure.message
+                )));
+            }
             let command = volumes.command(&format!("restore {} --as NAME", volume.id));
             eprintln!("warning: {}@{} is not restored: {}", volume.name, volume.hostname, failure.message);
             eprintln!("hint: {command} restores it beside the present volumes");
@@ -273,6 +295,8 @@ struct Selection {
     restores: Vec<(Volume, RestoreRequest)>,
     /// The volumes that an interrupted run has begun to restore.
     under_way: Vec<Volume>,
+    /// The volumes that were deleted and created again after the store's backup, each with the id of the newer one.
+    replaced: Vec<(Volume, String)>,
     /// The names of the volumes that services wait for, and that have no backup.
     lacking: Vec<String>,
     notes: Vec<String>,
@@ -292,7 +316,17 @@ fn select(records: &[VolumeStatus], saved: &[Volume], mounted: &BTreeSet<String>
         if volume.transfer.as_ref().is_some_and(|it| it.backup.is_some() && it.phase != Phase::Failed) {
             selection.under_way.push(volume.clone());
         } else if *condition == Condition::MachineRemoved {
-            match saved.iter().find(|saved| saved.id == volume.id).and_then(request_for) {
+            let request = saved.iter().find(|saved| saved.id == volume.id).and_then(request_for);
+            let ended = request.as_ref().map_or(volume.created_at, |request| request.backup.time);
+            let is_successor = |other: &&Volume| {
+                let is_alike = other.name == volume.name && !other.per_machine && !volume.per_machine;
+                is_alike && other.created_at > ended && other.last_backup.is_some()
+            };
+            if let Some(newer) = saved.iter().filter(is_successor).max_by_key(|it| it.created_at) {
+                selection.replaced.push((volume.clone(), newer.id.clone()));
+                continue;
+            }
+            match request {
                 Some(request) => selection.restores.push((volume.clone(), request)),
                 None if !volume.claim.is_empty() => selection.notes.push(format!(
                     "{} has no backup, so its pods wait until you delete the claim",
@@ -380,5 +414,21 @@ mod tests {
         assert_eq!(ids, ["rows-on-old", "young-on-old"]);
         assert_eq!(selection.lacking, ["unsaved"]);
         assert_eq!(selection.notes.len(), 3);
+    }
+
+    #[test]
+    fn a_volume_that_was_created_again_does_not_return_with_its_deleted_data() {
+        let saved = |machine, time| {
+            let mut volume = example("rows", machine).volume;
+            volume.created_at = Timestamp(time);
+            volume.last_backup.get_or_insert_default().time = Timestamp(time + 1);
+            volume
+        };
+        let mut lost = example("rows", "old");
+        lost.condition = Condition::MachineRemoved;
+        let bucket = [saved("old", 1), saved("newer", 5)];
+        let selection = select(&[lost], &bucket, &BTreeSet::from(["rows".to_owned()]));
+        assert!(selection.restores.is_empty());
+        assert_eq!(selection.replaced[0].1, bucket[1].id);
     }
 }

@@ -157,11 +157,16 @@ fn a_rehearsal_leaves_the_original_alone(cloud: &Cloud) {
     );
     import_image(cloud, "rmachine -s copy", "r");
     // A volume that fits no machine ends the command with the reason, after the other volumes are back.
-    cloud.ok("rmachine -s copy ssh r docker node update --label-rm disk r; sed 's/, labels: { disk: big }//' copy.yaml > small.yaml");
+    cloud.add_tool("docker-current", "stock-docker");
+    let update_node = |flag: &str| {
+        cloud.ok(&format!("eval \"$(rmachine -s copy env --shell sh r)\"; stock-docker node update {flag} r"))
+    };
+    update_node("--label-rm disk");
+    cloud.ok("sed 's/, labels: { disk: big }//' copy.yaml > small.yaml");
     let refusal = cloud.ok(&format!("! rmachine -s copy {RESTORE} --rehearsal small.yaml 2>&1"));
     assert!(refusal.contains("Restored shop_pgdata on r"), "{refusal}");
     assert!(refusal.contains("shop_uploads has nowhere to go: r does not satisfy"), "{refusal}");
-    cloud.ok("rmachine -s copy ssh r docker node update --label-add disk=big r");
+    update_node("--label-add disk=big");
     cloud.ok(&format!("rmachine -s copy {RESTORE} --rehearsal copy.yaml"));
     service_reads(cloud, "rmachine -s copy", "third");
     assert_eq!(cloud.ok(&format!("rmachine -s copy kvctl get {address}")), "");
@@ -180,6 +185,10 @@ fn a_rehearsal_leaves_the_original_alone(cloud: &Cloud) {
 }
 
 fn everything_is_lost(cloud: &Cloud) {
+    let agent = "agent: { <<: *service, volumes: [state:/state], deploy: { mode: global, placement: { constraints: [node.hostname==a] } } }";
+    cloud.ok(&format!("sed -i '/^services:/a\\  {agent}' compose.yaml; sed -i 's/pgdata: {{}}/&, state: {{}}/' compose.yaml; {APPLY}"));
+    write(cloud, "shop_state", "global");
+    cloud.ok("rmachine volume backup shop_state");
     // One volume, and another's newest backup, are younger than the store's backup.
     cloud.prints(
         "rmachine kvctl put greeting hello; rmachine cluster backups now prod",
@@ -203,6 +212,7 @@ fn everything_is_lost(cloud: &Cloud) {
     service_reads(cloud, "rmachine", "last");
     assert_eq!(read(cloud, "rmachine", "shop_uploads"), "photo");
     assert_eq!(read(cloud, "rmachine", "shop_thumbs"), "young");
+    assert_eq!(read(cloud, "rmachine", "shop_state"), "global");
     // No service has started before its volume was back, so the restore has replaced no directory.
     let replaced = "for name in a c; do rmachine ssh $name sudo find /var/lib/docker/volumes | grep set-aside/ || true; done";
     assert_eq!(cloud.ok(replaced), "");
@@ -218,7 +228,7 @@ fn everything_is_lost(cloud: &Cloud) {
 fn a_named_volume_is_given_up(cloud: &Cloud) {
     cloud.ok("rmachine volume move shop_pgdata c");
     cloud.ok("rmachine cluster leave --destroy-volume shop_uploads --destroy-volume shop_thumbs@c c");
-    assert_eq!(cloud.ok("rmachine volume ls | awk 'NR > 1 { print $1, $2 }'"), "shop_pgdata a");
+    assert_eq!(cloud.ok("rmachine volume ls | awk 'NR > 1 { print $1, $2 }'"), "shop_pgdata a\nshop_state a");
     service_reads(cloud, "rmachine", "newer");
 }
 
