@@ -80,8 +80,7 @@ impl Coordinator<'_> {
                     .await?;
             }
             ("GET", ("upgrade", "")) => return Ok(json(&self.upgrade().await?.value)),
-            ("PUT", ("upgrade", report)) if !report.is_empty() => {
-                let id = report.strip_prefix("report/").ok_or(Error::NotFound)?;
+            ("PUT", ("upgrade-report", id)) => {
                 request.authorize(id)?;
                 self.record_report(id, &request.decode()?).await?;
             }

@@ -272,11 +272,11 @@ async fn a_stored_upgrade_holds_the_lock_for_a_machine_which_can_only_report() {
         (Method::PUT, "upgrade"),
         (Method::DELETE, "upgrade"),
         (Method::POST, "upgrade/continue"),
-        (Method::PUT, "upgrade/report/a"),
+        (Method::PUT, "upgrade-report/a"),
     ] {
         assert_eq!(cluster.call(method, path, &report).await, "403 forbidden");
     }
-    assert_eq!(cluster.call(Method::PUT, "upgrade/report/b", &report).await, "200");
+    assert_eq!(cluster.call(Method::PUT, "upgrade-report/b", &report).await, "200");
     cluster.caller = None;
     advance(&cluster).await;
     assert!(cluster.draining().await.is_empty());

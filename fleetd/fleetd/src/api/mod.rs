@@ -288,7 +288,7 @@ impl Api {
             crate::swarm::PEER_PATH,
             "join/renew",
             "updates/status/",
-            "updates/upgrade/report/",
+            "updates/upgrade-report/",
             "updates/v1/",
         ];
         let is_change = !method.is_safe()

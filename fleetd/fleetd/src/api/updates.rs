@@ -69,7 +69,7 @@ impl Api {
 
     /// Records this machine's progress in the stored upgrade, through a manager if this machine is a worker.
     pub(crate) async fn report_upgrade(&self, machine: &str, report: &Report) -> anyhow::Result<()> {
-        let path = format!("upgrade/report/{machine}");
+        let path = format!("upgrade-report/{machine}");
         let body = serde_json::to_vec(report)?;
         let status = if self.signer().is_worker() {
             let passed =

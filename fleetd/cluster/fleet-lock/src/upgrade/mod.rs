@@ -11,7 +11,7 @@
 //! | `PUT upgrade` | [`Upgrade`] | begins an upgrade, unless another one runs |
 //! | `POST upgrade/continue` | | continues a stopped upgrade with the next machine |
 //! | `DELETE upgrade` | | cancels a running upgrade, or forgets one that does not run |
-//! | `PUT upgrade/report/MACHINE` | [`Report`] | records what a machine has done |
+//! | `PUT upgrade-report/MACHINE` | [`Report`] | records what a machine has done |
 //!
 //! This file has the record and its rules, and does no I/O. `stored.rs` applies the rules to the store.
 
