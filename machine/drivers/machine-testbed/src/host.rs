@@ -154,6 +154,11 @@ impl System {
             let pem =
                 |name: &str| files.get(&format!("/etc/docker/{name}.pem")).map_or(&[][..], Vec::as_slice);
             *self.engine.lock().ok()? = acceptor(pem("server"), pem("server-key"), Some(pem("ca")));
+        } else if command.contains("sh /opt/rmachine/next/install ") {
+            let program = files.remove("/opt/rmachine/next/hostbox")?;
+            files.insert("/opt/rmachine/bin/hostbox".into(), program);
+            // The caller prints the installer's exit code.
+            return Some("0");
         } else if command.contains("boot2docker") {
             return None;
         }
