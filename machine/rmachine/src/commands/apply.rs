@@ -61,8 +61,8 @@ pub(crate) struct Apply {
     prune: bool,
     #[command(flatten)]
     destroy: DestroyVolumes,
-    /// Let this new volume start empty, although it seems to replace another; may
-    /// be repeated
+    /// Let this new volume start empty in the place of another, or let a service
+    /// start without this old one; may be repeated
     #[arg(long, value_name = "VOLUME")]
     start_empty: Vec<String>,
     /// Rebuild a lost cluster: create the machines, restore the store and the

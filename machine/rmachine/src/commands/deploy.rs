@@ -14,7 +14,6 @@ use machine_control::failure::{self, Failure};
 use machine_types::MachineName;
 
 use super::tools::only_cluster;
-use crate::deploy::forecast::Effect;
 use crate::deploy::images::Resolve;
 use crate::deploy::project::{self, Project};
 use crate::deploy::record::Owner;
@@ -47,8 +46,8 @@ pub(crate) struct Deploy {
     /// Give the machines this workstation's logins to the images' registries
     #[arg(long)]
     with_registry_auth: bool,
-    /// Let this new volume start empty, although it seems to replace another; may
-    /// be repeated
+    /// Let this new volume start empty in the place of another, or let a service
+    /// start without this old one; may be repeated
     #[arg(long, value_name = "VOLUME")]
     start_empty: Vec<String>,
     /// Manage a stack that `apply` has managed so far
@@ -164,16 +163,14 @@ fn review(swarm: &Swarm<'_>, stack: &Stack, prepared: &Prepared<'_>, args: &Depl
         if prepared.has_changes() {
             stack.deployment.notes.iter().for_each(|note| say!("note: {note}"));
         }
-        prepared.notes.iter().for_each(|note| say!("note: {note}"));
         let refusals = effects.iter().filter_map(|effect| effect.refusal(&args.start_empty));
         problems.extend(refusals.map(|refusal| failure::one_line(&refusal)));
-        let starts_empty = |name: &&String| {
-            effects.iter().any(|it| matches!(it, Effect::Replaces { volume, .. } | Effect::StartsEmpty { volume } if volume == *name))
-        };
-        for name in args.start_empty.iter().filter(|name| !starts_empty(name)) {
+        for name in args.start_empty.iter().filter(|name| !effects.iter().any(|it| it.accepts_flag_for(name)))
+        {
             say!("warning: no volume `{name}` starts empty, so its flag has no effect");
         }
     }
+    prepared.notes.iter().for_each(|note| say!("note: {note}"));
     if !args.prune {
         prepared.surplus().iter().for_each(|name| say!("note: `--prune` would remove service {name}"));
     }

@@ -12,6 +12,8 @@ use crate::manager::Manager;
 const LOG_LINES: usize = 20;
 const HEALTH_LINES: usize = 5;
 const LINE_LENGTH: usize = 400;
+/// The exit code of a process that SIGKILL has ended.
+const KILLED: i64 = 137;
 
 /// Returns the lines to show about a service. Without a `task`, they are about the newest task that has a container.
 pub(super) fn collect(swarm: &Swarm<'_>, service: &str, task: Option<Value>) -> Vec<String> {
@@ -84,8 +86,10 @@ fn inspect(swarm: &Swarm<'_>, node: &str, container: &str) -> Result<Value, Fail
 
 fn health(container: &Value) -> Vec<String> {
     let checks = items(&container["State"]["Health"]["Log"]);
-    // A check that begins while its container is being stopped cannot run, and says nothing about the service.
-    let has_run = |check: &&Value| !text(&check["Output"]).starts_with("OCI runtime exec failed");
+    // A check cannot begin while its container is being stopped, or is killed with it. That says nothing about the service.
+    let has_run = |check: &&Value| {
+        check["ExitCode"] != KILLED && !text(&check["Output"]).starts_with("OCI runtime exec failed")
+    };
     let Some(check) = checks.iter().rfind(has_run).or(checks.last()) else { return Vec::new() };
     let test = items(&container["Config"]["Healthcheck"]["Test"]);
     let command: Vec<&str> = test.iter().skip(1).map(text).collect();
@@ -116,7 +120,7 @@ mod tests {
     #[test]
     fn the_last_health_check_is_shown() {
         let cut_off = json!({ "ExitCode": -1, "Output": "OCI runtime exec failed: no such process" });
-        let log = json!([{ "ExitCode": 0 }, { "ExitCode": 7, "Output": "\u{1b}refused\n" }, cut_off]);
+        let log = json!([{ "ExitCode": 0 }, { "ExitCode": 7, "Output": "\u{1b}refused\n" }, { "ExitCode": 137 }, cut_off]);
         let container = json!({
             "Config": { "Healthcheck": { "Test": ["CMD", "curl", "localhost"] } },
             "State": { "Health": { "Log": log } },

@@ -3,10 +3,12 @@
 
 use std::collections::BTreeSet;
 
-use compose_core::NAMESPACE_LABEL;
+use compose_core::{Deployment, NAMESPACE_LABEL};
 use machine_control::failure::Failure;
 use serde_json::Value;
 use swarm_api::volumes::{SHARED_LABEL, is_local_type};
+
+use super::swarm::items;
 
 /// One service's use of a named volume.
 #[derive(Clone, Debug)]
@@ -22,6 +24,8 @@ pub(crate) struct Use {
     is_external: bool,
     /// Whether the data matters and is on a machine's disk, unlike that of a cache or a file server.
     has_local_data: bool,
+    /// Whether the service's label says that its volumes are caches.
+    is_cache: bool,
     /// How many replicas write to the volume at once, unless its label says that this is intended.
     writers: u64,
 }
@@ -32,7 +36,9 @@ pub(crate) struct Change {
     /// The uses by the services that exist.
     pub(crate) present: Vec<Use>,
     /// The uses by the services that the plan deploys.
-    pub(crate) deployed: Vec<Use>,
+    deployed: Vec<Use>,
+    /// The services that the plan deploys, each with every path at which it mounts something other than a named volume.
+    other_mounts: BTreeSet<(String, String)>,
     /// The names of all services that exist.
     pub(crate) services: BTreeSet<String>,
     /// The services that the plan removes or deploys again.
@@ -54,6 +60,27 @@ pub(crate) enum Effect {
     },
     LosesUsers {
         volume: String,
+    },
+    /// A service with an anonymous volume is removed.
+    LeavesAnonymous {
+        volume: String,
+        service: String,
+    },
+    /// A service gets a copy from the workstation, or a directory of its machine, in the place of the volume.
+    IsHidden {
+        volume: String,
+        service: String,
+        path: String,
+    },
+    /// A service that has kept data in the volume gets the label of a cache.
+    BecomesCache {
+        volume: String,
+        service: String,
+    },
+    /// The volume is new, and another stack has one of the same name. The project may have been renamed.
+    HasNamesake {
+        volume: String,
+        stack: String,
     },
     /// A service gets the volume at another path, so its program may no longer find its data.
     ChangesPath {
@@ -89,6 +116,7 @@ pub(crate) fn uses(spec: &Value) -> Vec<Use> {
     let placement = &spec["TaskTemplate"]["Placement"];
     let is_spread = placement["MaxReplicas"] == 1 || !placement["Preferences"][0].is_null();
     let replicas = if is_spread { None } else { spec["Mode"]["Replicated"]["Replicas"].as_u64() };
+    let is_cache = spec["Labels"]["rmachine.volumes"] == "ignore";
     let with_mount = |mount: &Value| {
         let volume = text(&mount["Source"]);
         let options = &mount["VolumeOptions"];
@@ -108,7 +136,8 @@ pub(crate) fn uses(spec: &Value) -> Vec<Use> {
             is_writable: mount["ReadOnly"] != true,
             // A stack labels every volume that it may create.
             is_external: options["Labels"][NAMESPACE_LABEL].is_null(),
-            has_local_data: is_local && !is_per_task && spec["Labels"]["rmachine.volumes"] != "ignore",
+            has_local_data: is_local && !is_per_task && !is_cache,
+            is_cache,
             volume,
         }
     };
@@ -121,6 +150,43 @@ fn repository(image: &str) -> &str {
 }
 
 impl Change {
+    /// Adds the services of a stack that the plan deploys.
+    pub(crate) fn deploy(&mut self, deployment: &Deployment) {
+        for service in &deployment.services {
+            self.replaced.insert(service.name.clone());
+            self.deployed.extend(uses(&service.spec));
+            let container = &service.spec["TaskTemplate"]["ContainerSpec"];
+            let mounts = items(&container["Mounts"]).iter().filter(|mount| mount["Type"] == "bind");
+            let files = items(&container["Configs"]).iter().chain(items(&container["Secrets"]));
+            let directories = deployment.directories.iter().filter(|it| it.service == service.key);
+            let paths = mounts
+                .filter_map(|mount| mount["Target"].as_str())
+                .chain(files.filter_map(|file| file["File"]["Name"].as_str()))
+                .chain(directories.map(|it| it.target.as_str()));
+            self.other_mounts.extend(paths.map(|path| (service.name.clone(), path.to_owned())));
+        }
+    }
+
+    /// Returns the new volumes whose names another stack has used too. A project takes its name from its directory, so
+    /// a renamed directory gives a second stack.
+    pub(crate) fn namesakes(&self, existing: &BTreeSet<String>) -> BTreeSet<Effect> {
+        let mut effects = BTreeSet::new();
+        for new in self.new_uses().filter(|new| new.has_local_data && !exists(&new.volume, existing)) {
+            let ending = format!("_{}", new.name_in_stack());
+            for other in existing {
+                let Some(stack) = other.strip_suffix(&ending) else { continue };
+                let users = Vec::from_iter(self.present.iter().filter(|old| old.volume == *other));
+                if stack != new.stack
+                    && (users.is_empty() || users.iter().any(|old| old.target == new.target))
+                {
+                    effects
+                        .insert(Effect::HasNamesake { volume: new.volume.clone(), stack: stack.to_owned() });
+                }
+            }
+        }
+        effects
+    }
+
     /// Returns the deployed uses of volumes that no service mounts yet. Only the machines know whether these exist.
     pub(crate) fn new_uses(&self) -> impl Iterator<Item = &Use> {
         self.deployed.iter().filter(|new| self.present.iter().all(|old| old.volume != new.volume))
@@ -131,6 +197,16 @@ impl Change {
         let mut effects = BTreeSet::new();
         for old in self.present.iter().filter(|old| old.has_local_data && self.is_orphaned(&old.volume)) {
             effects.insert(Effect::LosesUsers { volume: old.volume.clone() });
+        }
+        for old in self.present.iter().filter(|old| old.has_local_data) {
+            let Use { volume, service, target: path, .. } = old.clone();
+            if self.deployed.iter().any(|new| new.service == service && new.volume == volume && new.is_cache)
+            {
+                effects.insert(Effect::BecomesCache { volume: volume.clone(), service: service.clone() });
+            }
+            if self.other_mounts.contains(&(service.clone(), path.clone())) {
+                effects.insert(Effect::IsHidden { volume, service, path });
+            }
         }
         for new in self.new_uses().filter(|new| !exists(&new.volume, existing)) {
             let volume = new.volume.clone();
@@ -229,6 +305,21 @@ impl Effect {
             Self::StartsEmpty { volume } => format!("{volume} starts empty"),
             Self::Replaces { volume, former } => format!("{volume} starts empty, in the place of {former}"),
             Self::LosesUsers { volume } => format!("{volume} loses its last service, and keeps its data"),
+            Self::IsHidden { volume, service, path } => {
+                format!("{volume} is replaced at {path} in {service}")
+            }
+            Self::LeavesAnonymous { volume, service } => format!(
+                "{volume}, an anonymous volume of {service}, is not passed on to another service, and `docker volume \
+                 prune` deletes it"
+            ),
+            Self::BecomesCache { volume, service } => {
+                format!(
+                    "{volume} becomes a cache of {service}, which may then start elsewhere with an empty volume"
+                )
+            }
+            Self::HasNamesake { volume, stack } => format!(
+                "{volume} is new; if this project was called {stack} before, `-p {stack}` keeps its stack and its data"
+            ),
             Self::ChangesPath { volume, service, former, path } => {
                 format!(
                     "{volume} is mounted at {path} in {service}, which does not start if its image needs the data at {former}"
@@ -247,6 +338,11 @@ impl Effect {
         }
     }
 
+    /// Returns whether `--start-empty` may name this volume.
+    pub(crate) fn accepts_flag_for(&self, name: &str) -> bool {
+        matches!(self, Self::Replaces { volume, .. } | Self::StartsEmpty { volume } | Self::IsHidden { volume, .. } if volume == name)
+    }
+
     /// Returns why the plan must not be applied. `may_start_empty` has the values of `--start-empty`.
     pub(crate) fn refusal(&self, may_start_empty: &[String]) -> Option<Failure> {
         match self {
@@ -255,6 +351,14 @@ impl Effect {
                     "to keep using the data, give the volume `name: {former}` in its Compose file; otherwise add \
                      `--start-empty {volume}`"
                 )),
+            ),
+            Self::IsHidden { volume, service, path } if !may_start_empty.contains(volume) => Some(
+                Failure::new(format!("service `{service}` would no longer see the data of volume {volume} at {path}")).hint(
+                    format!(
+                        "mount the path as before, and empty a mounted file that was empty then; to go on without the \
+                         data, add `--start-empty {volume}`"
+                    ),
+                ),
             ),
             Self::IsAbsent { volume } => Some(
                 Failure::new(format!("the external volume {volume} is on no machine that answers")).hint(format!(
@@ -369,5 +473,41 @@ mod tests {
             ["photos is external, but does not exist"]
         );
         assert_eq!(effects(&changed(options, json!({})), false, &["photos"]), [""; 0]);
+    }
+
+    #[test]
+    fn anything_else_in_the_place_of_a_volume_needs_consent() {
+        let bind = json!({ "Mounts": [{ "Type": "bind", "Source": "/srv", "Target": "/data" }] });
+        let config = json!({ "Configs": [{ "File": { "Name": "/data" } }] });
+        for container in [bind, config] {
+            let new = json!({ "Name": "shop_db", "TaskTemplate": { "ContainerSpec": container } });
+            let mut change =
+                Change { present: uses(&spec("shop_db", "app", "shop_data")), ..Change::default() };
+            change.deploy(&compose_core::from_stack_specs("shop", &[("service", new)]));
+            let effects = change.effects(&BTreeSet::new());
+            let refusal = effects.iter().find_map(|effect| effect.refusal(&[])).unwrap();
+            assert_eq!(
+                refusal.message,
+                "service `shop_db` would no longer see the data of volume shop_data at /data"
+            );
+            assert!(effects.iter().all(|effect| effect.refusal(&["shop_data".into()]).is_none()));
+        }
+    }
+
+    #[test]
+    fn a_project_in_a_renamed_directory_learns_its_former_name() {
+        let change =
+            Change { deployed: uses(&spec("shop-main_db", "app", "shop-main_data")), ..Change::default() };
+        let existing = ["shop_data", "wiki_pages"].map(str::to_owned).into();
+        let lines = Vec::from_iter(change.namesakes(&existing).iter().map(Effect::describe));
+        let expected = "shop-main_data is new; if this project was called shop before, `-p shop` keeps its stack and its data";
+        assert_eq!(lines, [expected]);
+    }
+
+    #[test]
+    fn the_label_of_a_cache_is_named_when_it_is_added() {
+        let mut new = spec("shop_db", "postgres:15", "shop_data");
+        new["Labels"]["rmachine.volumes"] = "ignore".into();
+        assert!(effects(&new, true, &[])[0].starts_with("shop_data becomes a cache of shop_db"));
     }
 }

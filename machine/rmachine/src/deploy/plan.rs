@@ -3,12 +3,12 @@
 //! Our swarm returns the spec that it was given, so the comparison needs no stored copy of the last deployment. It also
 //! finds what was changed by hand, and gives the same result on every workstation.
 
-use compose_core::{Deployment, IMAGE_LABEL, Service};
+use compose_core::{Condition, Deployment, IMAGE_LABEL, Service};
 use serde_json::{Value, json};
 use swarm_api::ServiceSpec;
 
 use super::observed::Observed;
-use super::progress::{has_ended, is_job, tasks_up};
+use super::progress::{has_ended, is_job, is_running, tasks_up};
 use super::swarm::{id_of, items, name_of, stack_of, text};
 
 const AUTOSCALE_LABEL: &str = "rmachine.autoscale.max";
@@ -59,6 +59,25 @@ impl Plan {
         let mut surplus: Vec<_> = surplus.map(str::to_owned).collect();
         surplus.sort();
         Self { actions, surplus }
+    }
+
+    /// Returns the name of a job that the plan would stop, although it still runs and other services wait for its end.
+    pub(super) fn interrupted_migration<'a>(
+        &self,
+        deployment: &'a Deployment,
+        observed: &Observed,
+    ) -> Option<&'a str> {
+        let is_awaited = |service: &Service| {
+            let mut dependencies = deployment.services.iter().flat_map(|it| &it.dependencies);
+            dependencies.any(|it| it.key == service.key && it.condition == Condition::Completed)
+        };
+        let runs = |service: &Service| {
+            let deployed = observed.service(&deployment.name, &service.name);
+            deployed.is_some_and(|it| is_job(&it["Spec"]) && observed.tasks_of(it).iter().any(is_running))
+        };
+        let changed =
+            deployment.services.iter().zip(&self.actions).filter(|(_, action)| **action != Action::Keep);
+        changed.map(|(service, _)| service).find(|it| is_awaited(it) && runs(it)).map(|it| it.name.as_str())
     }
 
     pub(super) fn changes_services(&self) -> bool {
@@ -298,5 +317,42 @@ pub(super) mod tests {
         assert!(keep_directories(&mut service, &old, &[]).is_empty());
         assert_eq!(keep_directories(&mut service, &old, &["shop_data".into()]).len(), 1);
         assert_eq!(mounts(&service.spec), mounts(&old));
+    }
+
+    #[test]
+    fn a_running_migration_is_not_stopped_by_its_update() {
+        struct NoFiles;
+        impl compose_core::Files for NoFiles {
+            fn entry(&self, _: &std::path::Path) -> Result<compose_core::Entry, String> {
+                Ok(compose_core::Entry::Missing)
+            }
+            fn read(&self, _: &std::path::Path) -> Result<Vec<u8>, String> {
+                Err("missing".to_owned())
+            }
+            fn variable(&self, _: &str) -> Option<String> {
+                None
+            }
+        }
+        let project = |image: &str| {
+            let waits = json!({ "migrate": { "condition": "service_completed_successfully" } });
+            let services =
+                json!({ "migrate": { "image": image }, "web": { "image": "web", "depends_on": waits } });
+            let model = json!({ "name": "shop", "services": services });
+            let options = compose_core::Options::new("/shop".into(), model.clone());
+            compose_core::translate(&model, &NoFiles, &options).unwrap()
+        };
+        let spec = json!(normalised(&project("app:1").services[0].spec).unwrap());
+        let mut observed =
+            Observed { services: vec![json!({ "ID": "s1", "Spec": spec })], ..Observed::default() };
+        for (image, state, expected) in [
+            ("app:2", "running", Some("shop_migrate")),
+            ("app:2", "complete", None),
+            ("app:1", "running", None),
+        ] {
+            observed.tasks = vec![json!({ "ServiceID": "s1", "Status": { "State": state } })];
+            let deployment = project(image);
+            let plan = Plan::new(&deployment, &observed);
+            assert_eq!(plan.interrupted_migration(&deployment, &observed), expected, "{image} {state}");
+        }
     }
 }

@@ -91,15 +91,14 @@ impl Project {
             return Err(ReadError::Refused(failure.hint("write it to a file, and name that file")));
         }
         let (model, as_written) = std::thread::scope(|scope| {
-            let as_written =
-                scope.spawn(|| run(self.config(&["--format=json", "--no-path-resolution"]).env("PWD", ".")));
+            let as_written = scope.spawn(|| self.with_paths_as_written());
             (run(&mut self.config(&["--format=json"])), as_written.join().expect("`run` does not panic"))
         });
         let (model, messages) = model.map_err(|failure| {
             let is_installed = run(neutral_client().args(["compose", "version"])).is_ok();
             if is_installed { ReadError::Refused(failure) } else { ReadError::NoCompose }
         })?;
-        let as_written = as_written.and_then(|(text, _)| parse(&text)).map_err(ReadError::Refused)?;
+        let as_written = as_written.map_err(ReadError::Refused)?;
         let deployment = self.translate(&model, as_written).map_err(ReadError::Refused)?;
         let mut read = Read { deployment, warnings: Vec::new(), unset: Vec::new() };
         for warning in messages.lines().map(without_log_fields) {
@@ -114,6 +113,32 @@ impl Project {
         read.unset.sort();
         read.unset.dedup();
         Ok(read)
+    }
+
+    /// Returns the model whose paths are still relative. Compose then looks for each `env_file` in its working
+    /// directory, so it runs in the project's.
+    fn with_paths_as_written(&self) -> Result<Value, Failure> {
+        let absolute = |paths: &[PathBuf]| {
+            let paths: io::Result<_> = paths.iter().map(std::path::absolute).collect();
+            paths.map_err(|error| Failure::because("there is no working directory", &error))
+        };
+        let project = Self {
+            files: absolute(&self.named_files())?,
+            env_files: absolute(&self.env_files)?,
+            ..self.clone()
+        };
+        let mut command = project.config(&["--format=json", "--no-path-resolution"]);
+        parse(&run(command.current_dir(self.directory()?).env("PWD", "."))?.0)
+    }
+
+    /// Returns the files that the flags or `COMPOSE_FILE` name.
+    fn named_files(&self) -> Vec<PathBuf> {
+        match std::env::var_os("COMPOSE_FILE") {
+            Some(listed) if self.files.is_empty() && !listed.is_empty() => {
+                std::env::split_paths(&listed).collect()
+            }
+            _ => self.files.clone(),
+        }
     }
 
     fn translate(&self, model: &str, as_written: Value) -> Result<Deployment, Failure> {
@@ -134,8 +159,7 @@ impl Project {
     /// Returns the directory of the first Compose file.
     fn directory(&self) -> Result<PathBuf, Failure> {
         let failed = |error| Failure::because("there is no working directory", &error);
-        let listed = std::env::var_os("COMPOSE_FILE").and_then(|files| std::env::split_paths(&files).next());
-        if let Some(first) = self.files.first().cloned().or(listed.filter(|path| *path != PathBuf::new())) {
+        if let Some(first) = self.named_files().first() {
             let mut directory = std::path::absolute(first).map_err(failed)?;
             directory.pop();
             return Ok(directory);

@@ -44,6 +44,14 @@ type FileIds = BTreeMap<(FileKind, String), String>;
 
 impl Rollout<'_> {
     pub(super) fn perform(&self) -> Result<(), Failure> {
+        if let Some(name) = self.plan.interrupted_migration(self.deployment, self.observed) {
+            return Err(Failure::new(format!(
+                "service {name} is still running, and its update would stop it halfway"
+            ))
+            .hint(format!(
+                "repeat the command when it has finished, or stop it with `docker service rm {name}`"
+            )));
+        }
         self.lock.edit(self.swarm, |record| {
             record.owner = self.settings.owner;
             record.is_unfinished = true;

@@ -24,10 +24,7 @@ pub(super) fn effects(
     prune: bool,
 ) -> Result<BTreeSet<Effect>, Failure> {
     let mut change = Change::default();
-    for service in &deployment.services {
-        change.replaced.insert(service.name.clone());
-        change.deployed.extend(forecast::uses(&service.spec));
-    }
+    change.deploy(deployment);
     let leaving = if prune { &mut change.replaced } else { &mut change.surplus };
     leaving.extend(plan.surplus.iter().cloned());
     for service in &observed.services {
@@ -40,7 +37,27 @@ pub(super) fn effects(
         let names: Vec<_> = machines.into_iter().map(|machine| machine.record.name).collect();
         existing = existing_volumes(swarm.context, swarm.cluster, &names)?;
     }
-    Ok(change.effects(&existing))
+    let mut effects = change.effects(&existing);
+    effects.extend(change.namesakes(&existing));
+    if prune && !plan.surplus.is_empty() {
+        effects.extend(anonymous_of(swarm.context, swarm.cluster, &plan.surplus)?);
+    }
+    Ok(effects)
+}
+
+/// Names the anonymous volumes that the removal of these services leaves behind. No spec mentions them.
+pub(crate) fn anonymous_of(
+    context: &Context,
+    cluster: &MachineName,
+    services: &[String],
+) -> Result<Vec<Effect>, Failure> {
+    let listing = Volumes::of(context, cluster)?.list_if_supported()?.unwrap_or_default();
+    let anonymous = listing.volumes.into_iter().map(|status| status.volume).filter(|it| it.replica.is_some());
+    let effect = |volume: swarm_api::volumes::Volume| {
+        let service = services.iter().find(|service| volume.users.contains(*service))?.clone();
+        Some(Effect::LeavesAnonymous { volume: volume.name, service })
+    };
+    Ok(anonymous.filter_map(effect).collect())
 }
 
 /// Returns the names of the volumes that the cluster knows, and of those on these machines.

@@ -78,8 +78,8 @@ impl Stack {
         self.source.deployment.services.iter().map(|service| &service.spec)
     }
 
-    fn has(&self, service: &Value) -> bool {
-        self.specs().any(|spec| spec["Name"] == service["Spec"]["Name"])
+    pub(super) fn has_service(&self, name: &str) -> bool {
+        self.specs().any(|spec| spec["Name"] == name)
     }
 
     fn settings(&self, run: &Run<'_>) -> Settings {
@@ -241,8 +241,9 @@ pub(super) fn observe(run: &Run<'_>) -> Result<Vec<Object>, Failure> {
         let is_deployed =
             digests.get(name).is_none_or(|digest| !digest.is_empty()) && stack.is_deployed(run, &swarm)?;
         objects.push(Object::new(Kind::Stack, name, if is_deployed { DEPLOYED } else { "" }));
-        let surplus =
-            services.iter().filter(|service| stack_of(service) == Some(name) && !stack.has(service));
+        let surplus = services
+            .iter()
+            .filter(|service| stack_of(service) == Some(name) && !stack.has_service(name_of(service)));
         objects.extend(surplus.map(|service| Object::new(Kind::Service, name_of(service), "")));
     }
     Ok(objects)
@@ -266,7 +267,9 @@ pub(super) fn stranded(run: &Run<'_>) -> Result<Vec<String>, Failure> {
     services.retain(|service| {
         let status = &service["ServiceStatus"];
         let is_down = status["RunningTasks"] == 0 && status["DesiredTasks"] != 0;
-        is_down && is_bound(&service["Spec"]) && run.input.stacks.iter().any(|stack| stack.has(service))
+        is_down
+            && is_bound(&service["Spec"])
+            && run.input.stacks.iter().any(|stack| stack.has_service(name_of(service)))
     });
     Ok(services.iter().map(|service| name_of(service).to_owned()).collect())
 }
@@ -274,6 +277,11 @@ pub(super) fn stranded(run: &Run<'_>) -> Result<Vec<String>, Failure> {
 /// Returns the specs of the services of one of the file's stacks.
 pub(super) fn service_specs<'a>(run: &Run<'a>, name: &str) -> impl Iterator<Item = &'a Value> + use<'a> {
     find(run, name).into_iter().flat_map(Stack::specs)
+}
+
+/// Returns the translation of one of the file's stacks.
+pub(super) fn deployment<'a>(run: &Run<'a>, name: &str) -> Option<&'a Deployment> {
+    find(run, name).map(|stack| &stack.source.deployment)
 }
 
 /// Returns whether a volume is filled from a directory of the workstation when it is created.

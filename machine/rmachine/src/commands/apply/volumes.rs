@@ -10,7 +10,7 @@ use serde_json::Value;
 use super::{Run, stacks};
 use crate::deploy::forecast::{self, Change, Effect};
 use crate::deploy::swarm::stack_of;
-use crate::deploy::volumes::existing_volumes;
+use crate::deploy::volumes::{anonymous_of, existing_volumes};
 use crate::volumes::departure::{self, Action, Request};
 
 /// What a plan does to volumes.
@@ -48,8 +48,8 @@ impl Consequences {
 
     /// Returns whether a value of `--destroy-volume` or `--start-empty` applies to this plan.
     pub(super) fn concerns(&self, word: &str) -> bool {
-        let starts_empty = |effect: &Effect| matches!(effect, Effect::Replaces { volume, .. } | Effect::StartsEmpty { volume } if volume == word);
-        self.departures.iter().any(|plan| plan.gives_up(word)) || self.effects.iter().any(starts_empty)
+        self.departures.iter().any(|plan| plan.gives_up(word))
+            || self.effects.iter().any(|it| it.accepts_flag_for(word))
     }
 
     /// Moves the volumes off the machine that `step` removes or erases, and returns what is left to do afterwards.
@@ -94,6 +94,11 @@ fn effects(run: &Run<'_>, plan: &Plan, observed: &Observed) -> Result<BTreeSet<E
         existing = existing_volumes(run.context, run.cluster, &names)?;
     }
     let mut effects = change.effects(&existing);
+    let is_deployed = |name: &str| run.input.stacks.iter().any(|stack| stack.has_service(name));
+    let removed = Vec::from_iter(change.replaced.iter().filter(|name| !is_deployed(name)).cloned());
+    if !removed.is_empty() {
+        effects.extend(anonymous_of(run.context, run.cluster, &removed)?);
+    }
     effects
         .retain(|effect| !matches!(effect, Effect::StartsEmpty { volume } if stacks::is_filled(run, volume)));
     Ok(effects)
@@ -103,10 +108,7 @@ fn change(run: &Run<'_>, plan: &Plan, services: &[Value]) -> Change {
     let mut change = Change::default();
     for step in &plan.steps {
         if let Step::Add(Kind::Stack, name) | Step::Update(Kind::Stack, name) = step {
-            for spec in stacks::service_specs(run, name) {
-                change.replaced.extend(spec["Name"].as_str().map(str::to_owned));
-                change.deployed.extend(forecast::uses(spec));
-            }
+            stacks::deployment(run, name).into_iter().for_each(|deployment| change.deploy(deployment));
         }
     }
     for service in services {

@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf};
 
-use compose_core::{Deployment, Directory, Origin};
+use compose_core::{Deployment, Directory, Origin, Service};
 use machine_cluster::cluster;
 use machine_control::context::Context;
 use machine_control::failure::{self, Failure};
@@ -144,6 +144,10 @@ fn complete(
             }
         }
     }
+    for service in &deployment.services {
+        let deployed = services.iter().find(|it| it["Spec"]["Name"] == *service.name);
+        problems.extend(deployed.into_iter().flat_map(|it| vanished(service, &it["Spec"])));
+    }
     Failure::join(problems).map_or(Ok(()), Err)?;
 
     let mut used = BTreeSet::new();
@@ -184,6 +188,24 @@ fn complete(
         files.notes.push(format!("{} is a socket or a pipe, and is not copied", path.display()));
     }
     Ok(files)
+}
+
+/// Returns a problem for each directory that the `deployed` service has, and that this checkout lacks. The translation
+/// puts an empty tmpfs in the place of a missing directory, as Compose would create an empty one.
+fn vanished(service: &Service, deployed: &Value) -> Vec<Failure> {
+    // Settings that cannot be read are replaced.
+    let former = read_settings(container(deployed)).unwrap_or_default();
+    let mounts = container(&service.spec)["Mounts"].as_array().into_iter().flatten();
+    let targets =
+        mounts.filter(|mount| mount["Type"] == "tmpfs").filter_map(|mount| mount["Target"].as_str());
+    let explain = |target| {
+        Failure::new(format!(
+            "service {} has files at {target}, but their directory is missing here",
+            service.key
+        ))
+        .hint("deploy from a checkout that has it, or create an empty directory to remove the files")
+    };
+    targets.filter(|target| former.files.contains_key(*target)).map(explain).collect()
 }
 
 /// Returns the paths within a directory at which its service mounts volumes or a tmpfs. The engine cannot create them,
@@ -245,7 +267,8 @@ fn has_data(origin: &Origin) -> bool {
 
 fn not_copied(path: &Path, volume: &str) -> String {
     format!(
-        "{} is no longer copied, because volume {volume} exists; to send each change, mount it read-only",
+        "{} is no longer copied, because volume {volume} exists; to copy it again and lose the volume's data, remove \
+         the volume's services, and run `rmachine volume rm {volume}`",
         path.display()
     )
 }

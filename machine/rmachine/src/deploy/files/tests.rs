@@ -139,3 +139,16 @@ fn an_older_manager_is_named_and_an_older_worker_is_tolerated() {
         .unwrap();
     assert!(check_managers(&[node("manager", old)], "db").unwrap_err().message.contains("`manager`"));
 }
+
+#[test]
+fn a_checkout_without_a_deployed_directory_does_not_empty_it() {
+    let project = Project::new();
+    let (first, _) = project.plan(&Value::Null, &[]).unwrap();
+    let site = project.0.path().join("site");
+    fs::remove_dir_all(&site).unwrap();
+    let failure = project.plan(&first, &[VOLUME]).err().unwrap();
+    assert!(failure.message.contains("web has files at /srv"), "{}", failure.message);
+
+    fs::create_dir(site).unwrap();
+    assert!(project.plan(&first, &[VOLUME]).is_ok());
+}

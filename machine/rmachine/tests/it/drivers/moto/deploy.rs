@@ -174,6 +174,7 @@ fn deployments_survive_mistakes_interruptions_and_each_other() {
     cloud.ok(&format!("printf %s '{SITE}' > site/compose.yaml"));
     a_stack_of_the_old_reader_is_not_restarted(&cloud);
     edited_files_are_deployed_and_old_ones_removed(&cloud);
+    a_project_is_read_from_another_directory(&cloud);
     all_problems_are_listed_before_any_change(&cloud);
     a_crash_loop_fails_early(&cloud);
     an_interrupted_deployment_is_finished(&cloud);
@@ -193,6 +194,15 @@ fn a_stack_of_the_old_reader_is_not_restarted(cloud: &Cloud) {
     );
     cloud.ok(&format!("cd site; {DEPLOY}"));
     assert_eq!(tasks(cloud, "site"), before);
+}
+
+fn a_project_is_read_from_another_directory(cloud: &Cloud) {
+    cloud.ok("mkdir -p far/sub; echo A=1 > far/app.env
+         echo 'services: { app: { image: box, pull_policy: never, env_file: app.env } }' > far/compose.yaml");
+    for command in ["rmachine deploy --dry-run -f far/compose.yaml", "cd far/sub; rmachine deploy --dry-run"]
+    {
+        cloud.prints(command, "create far_app");
+    }
 }
 
 fn edited_files_are_deployed_and_old_ones_removed(cloud: &Cloud) {
