@@ -5,7 +5,7 @@
 //! deployment.
 
 use swarm_api::ServiceSpec;
-use swarm_api::images::{PIN_LABEL, SOURCE_LABEL, is_tag};
+use swarm_api::images::{PIN_LABEL, SOURCE_LABEL, is_tag, short_name};
 
 use crate::defaults::fingerprint;
 use crate::volumes::user_labels;
@@ -13,6 +13,7 @@ use crate::volumes::user_labels;
 /// Sets the pin of `spec`, which replaces `old`. `pushed` has the ids that were last pushed under the image's name.
 /// `is_service_update` says that the request is from `docker service update`, and not from `docker service scale`.
 pub fn pin(spec: &mut ServiceSpec, old: Option<&ServiceSpec>, pushed: &[String], is_service_update: bool) {
+    restore_built_name(spec);
     let keeps_pin = keeps_pin(spec, old, is_service_update);
     let Some(container) = &mut spec.task_template.container_spec else { return };
     if keeps_pin && is_tag(&container.image) {
@@ -22,6 +23,16 @@ pub fn pin(spec: &mut ServiceSpec, old: Option<&ServiceSpec>, pushed: &[String],
     container.labels.remove(PIN_LABEL);
     if !pushed.is_empty() && is_tag(&container.image) {
         container.labels.insert(PIN_LABEL.to_owned(), pushed.join(","));
+    }
+}
+
+/// Docker's client adds `:latest` to a name whenever it sends a spec back. That is still the built image.
+fn restore_built_name(spec: &mut ServiceSpec) {
+    let Some(container) = &mut spec.task_template.container_spec else { return };
+    if let Some(built) = container.labels.get(SOURCE_LABEL)
+        && short_name(built) == short_name(&container.image)
+    {
+        container.image.clone_from(built);
     }
 }
 

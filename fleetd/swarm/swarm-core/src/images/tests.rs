@@ -28,6 +28,14 @@ fn built(name: &str, mut spec: ServiceSpec) -> ServiceSpec {
 }
 
 #[test]
+fn a_built_image_keeps_its_pin_when_the_client_adds_the_default_tag() {
+    let old = built("shop-web", spec("shop-web", Some('a'), 1));
+    let mut scaled = built("shop-web", spec("shop-web:latest", Some('a'), 3));
+    pin(&mut scaled, Some(&old), &[], false);
+    assert!(scaled.task_template == old.task_template);
+}
+
+#[test]
 fn only_a_deployment_takes_the_newest_push() {
     // The image `b` has been pushed since the service got `a`.
     let after = |old: &ServiceSpec, mut new: ServiceSpec, is_service_update: bool| {
