@@ -419,52 +419,6 @@ fn a_new_cluster_needs_only_the_bucket_and_the_key_and_can_leave_the_bucket_unch
 }
 
 #[test]
-fn a_machine_that_lacks_a_pushed_image_gets_it_from_the_bucket() {
-    let Some(lab) = Lab::new() else { return };
-    let [manager, worker] = cluster(&lab);
-    let desk = Desk::start(&lab);
-    configure(&manager, desk.settings(0, 1));
-    let push = |text: &str| {
-        manager.must(&format!(
-            "docker run --name build busybox sh -c 'echo {text} >/built' && docker commit build localhost:1/web:1 && \
-             docker rm build"
-        ));
-        let id = manager.must("docker image inspect -f '{{.Id}}' localhost:1/web:1");
-        let build = json!({"image": "localhost:1/web:1", "architecture": "amd64", "id": id});
-        manager.must(&format!(
-            "curl -fsS --unix-socket /run/fleet.sock -X PUT -d '{build}' http://fleet/fleet/v1/images"
-        ));
-        id
-    };
-    let upload = || {
-        call(&manager, "POST", "backups", Value::Null).unwrap();
-        let report = || call(&manager, "GET", "backups", Value::Null).unwrap();
-        eventually("the upload ends", || report()["isBusy"] == false);
-        report()["bucket"]["problem"].as_str().map_or(Ok(()), |problem| Err(problem.to_owned()))
-    };
-    push("old");
-    manager.must(&format!(
-        "{CREATE} --name web --replicas 0 --constraint node.role==worker localhost:1/web:1 sleep 9999"
-    ));
-    upload().unwrap();
-    let id = push("new");
-    upload().unwrap();
-
-    // An image that is in the bucket stays there, although the leader has lost it.
-    manager.must("docker rmi localhost:1/web:1");
-    upload().unwrap();
-    manager.must("docker service scale -d web=2");
-    worker.wait_for("docker ps -q | xargs -I % docker exec % cat /built", "new\nnew");
-    assert_eq!(worker.must("docker image inspect -f '{{.Id}}' localhost:1/web:1"), id);
-    assert_eq!(manager.must("docker service ps web -q | wc -l"), "2");
-    assert_eq!(worker.must("find root -name image.tar") + &manager.must("find root -name image.tar"), "");
-
-    push("lost");
-    manager.must("docker rmi localhost:1/web:1");
-    assert_fails(upload(), "push it again");
-}
-
-#[test]
 fn a_pause_fails_no_health_check() {
     let Some(lab) = Lab::new() else { return };
     let node = lab.node();

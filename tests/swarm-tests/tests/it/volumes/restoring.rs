@@ -33,7 +33,7 @@ impl Story<'_> {
     fn interrupt(&self, phase: &str, target: &Node, victim: &Node) {
         let Self { manager, desk, psql, .. } = self;
         manager.wait_for(&format!("{psql} 'INSERT INTO orders VALUES (101) ON CONFLICT DO NOTHING'"), "");
-        let slow_bucket = "dev eth0 root tbf rate 16mbit burst 64k latency 20ms";
+        let slow_bucket = "dev eth0 root tbf rate 4mbit burst 64k latency 20ms";
         let linger = self.shared.join("linger");
         match phase {
             "copying" => drop(desk.must(&format!("tc qdisc add {slow_bucket}"))),
