@@ -318,7 +318,7 @@ impl Effect {
                 )
             }
             Self::HasNamesake { volume, stack } => format!(
-                "{volume} is new; if this project was called {stack} before, `-p {stack}` keeps its stack and its data"
+                "{volume} is new, but stack {stack} has one like it; only if that is this project under a former name, add `-p {stack}`"
             ),
             Self::ChangesPath { volume, service, former, path } => {
                 format!(
@@ -500,7 +500,7 @@ mod tests {
             Change { deployed: uses(&spec("shop-main_db", "app", "shop-main_data")), ..Change::default() };
         let existing = ["shop_data", "wiki_pages"].map(str::to_owned).into();
         let lines = Vec::from_iter(change.namesakes(&existing).iter().map(Effect::describe));
-        let expected = "shop-main_data is new; if this project was called shop before, `-p shop` keeps its stack and its data";
+        let expected = "shop-main_data is new, but stack shop has one like it; only if that is this project under a former name, add `-p shop`";
         assert_eq!(lines, [expected]);
     }
 

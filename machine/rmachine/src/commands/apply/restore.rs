@@ -227,9 +227,10 @@ fn restore_volumes(run: &Run<'_>, is_confirmed: bool) -> Result<(), Failure> {
             old.title()
         ))
         .hint(format!(
-            "for the newer data, run {} and then {}; for the older data, run {}; then repeat this command",
-            command("restore", newer),
+            "for the newer data, remove those services with `docker service rm`, and run {} and {}; for the older data, \
+             run {}; then repeat this command",
             command("rm", &old.id),
+            command("restore", newer),
             command("restore", &old.id)
         ))
     };
@@ -319,7 +320,9 @@ fn select(records: &[VolumeStatus], saved: &[Volume], mounted: &BTreeSet<String>
             let request = saved.iter().find(|saved| saved.id == volume.id).and_then(request_for);
             let ended = request.as_ref().map_or(volume.created_at, |request| request.backup.time);
             let is_successor = |other: &&Volume| {
-                let is_alike = other.name == volume.name && !other.per_machine && !volume.per_machine;
+                let is_in_its_place =
+                    other.hostname == volume.hostname || !(other.per_machine || volume.per_machine);
+                let is_alike = other.name == volume.name && is_in_its_place;
                 is_alike && other.created_at > ended && other.last_backup.is_some()
             };
             if let Some(newer) = saved.iter().filter(is_successor).max_by_key(|it| it.created_at) {

@@ -268,7 +268,7 @@ fn has_data(origin: &Origin) -> bool {
 fn not_copied(path: &Path, volume: &str) -> String {
     format!(
         "{} is no longer copied, because volume {volume} exists; to copy it again and lose the volume's data, remove \
-         the volume's services, and run `rmachine volume rm {volume}`",
+         the volume's services, and run `docker volume rm {volume}` on its machine",
         path.display()
     )
 }
