@@ -75,7 +75,13 @@ impl Locator<'_, '_> {
     /// Returns `None` for a task without data.
     pub(crate) fn site(&self, task: &TaskRecord, home: Option<&Location>) -> Option<Site> {
         let service = self.state.services.get(&task.service_id)?;
-        let named = mounts::named(self.state, task);
+        let named = match &task.slot {
+            // The machine of a global task is known before it is assigned, and so are the names that depend on it.
+            crate::Slot::Machine(machine) if task.machine.is_none() => {
+                mounts::named(self.state, &TaskRecord { machine: Some(machine.clone()), ..task.clone() })
+            }
+            _ => mounts::named(self.state, task),
+        };
         let anonymous: Vec<_> = mounts::anonymous(self.state, self.records, task).collect();
         if home.is_none() && anonymous.is_empty() && mounts::sources(&task.spec).next().is_none() {
             return None;

@@ -315,23 +315,29 @@ fn a_plain_container_ends_a_move_or_a_restore_before_any_task_stops() {
 
 #[test]
 fn a_global_service_waits_for_its_backup_on_the_machine_that_replaces_a_lost_one() {
-    let mut world = World::new(2);
-    world.create("agent", &[mounts(&["data"]), json!({ "Mode.Global": {} }), on("m0")]);
-    world.run(3);
-    let request = back_up(&mut world, "data");
-    world.catalog.volumes.values_mut().for_each(|volume| volume.last_backup = Some(request.backup.clone()));
-    // In a restored store, the lost machine still seems to be up when its successor appears.
-    let mut presence = world.state.presences["m1"].clone();
-    presence.description.hostname = "m0".into();
-    world.write([swarm_core::Change::Presence("new".into(), Some(presence))]);
-    world.run(3);
-    world.shut_down("m0");
-    world.write(nodes::removal("m0"));
-    world.run(10);
-    assert_eq!((world.running("agent").as_str(), places(&world).as_str()), ("", "data@m0"));
-    assert!(report(&world)["notes"].to_string().contains("has replaced a lost machine"));
-    restore(&mut world, &request).unwrap();
-    world.run(10);
-    assert_eq!(world.running("agent"), "v1@new");
-    assert!(world.disks.rows("new", "data").is_superset(&world.disks.bucket["data"]));
+    for (source, name) in [("data", "data"), ("data{{.Node.Hostname}}", "datam0")] {
+        let mut world = World::new(2);
+        world.create("agent", &[mounts(&[source]), json!({ "Mode.Global": {} }), on("m0")]);
+        world.run(3);
+        let request = back_up(&mut world, name);
+        world
+            .catalog
+            .volumes
+            .values_mut()
+            .for_each(|volume| volume.last_backup = Some(request.backup.clone()));
+        // In a restored store, the lost machine still seems to be up when its successor appears.
+        let mut presence = world.state.presences["m1"].clone();
+        presence.description.hostname = "m0".into();
+        world.write([swarm_core::Change::Presence("new".into(), Some(presence))]);
+        world.run(3);
+        world.shut_down("m0");
+        world.write(nodes::removal("m0"));
+        world.run(10);
+        assert_eq!((world.running("agent").as_str(), places(&world)), ("", format!("{name}@m0")));
+        assert!(report(&world)["notes"].to_string().contains("has replaced a lost machine"));
+        restore(&mut world, &request).unwrap();
+        world.run(10);
+        assert_eq!(world.running("agent"), "v1@new");
+        assert!(world.disks.rows("new", name).is_superset(&world.disks.bucket[name]));
+    }
 }
