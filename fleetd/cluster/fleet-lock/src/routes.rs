@@ -84,7 +84,8 @@ impl Coordinator<'_> {
                 request.authorize(id)?;
                 self.record_report(id, &request.decode()?).await?;
             }
-            ("DELETE", _) | (_, ("upgrade", _)) if request.machine.is_some() => return Err(Error::Forbidden),
+            ("DELETE", _) if request.machine.is_some() => return Err(Error::Forbidden),
+            (_, ("upgrade", _)) if request.machine.is_some() => return Err(Error::Forbidden),
             ("PUT", ("upgrade", "")) => self.begin_upgrade(&request.decode()?).await?,
             ("POST", ("upgrade", "continue")) => self.continue_upgrade().await?,
             ("DELETE", ("upgrade", "")) => self.cancel_upgrade().await?,
