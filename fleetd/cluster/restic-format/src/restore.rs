@@ -204,7 +204,8 @@ impl Restorer<'_> {
     fn read_chunk(&mut self, id: Id) -> Result<Vec<u8>> {
         if !self.window.contains_key(&id) {
             self.window.clear();
-            let upcoming = &self.chunks[self.next_chunk..];
+            // The first windows are small, so that a slow download shows its progress from the start.
+            let upcoming = &self.chunks[self.next_chunk..self.chunks.len().min(4 * self.next_chunk + 1)];
             self.window = fetch_window(self.repository, self.index, BlobKind::Data, upcoming)?.0;
         }
         self.window[&id].open(self.repository)
