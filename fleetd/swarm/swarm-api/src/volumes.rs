@@ -22,6 +22,8 @@ use crate::{Labels, Timestamp};
 pub const KUBERNETES_PREFIX: &str = "pv/";
 /// The label of a service or a volume with which several tasks of one service may write to the volume.
 pub const SHARED_LABEL: &str = "rmachine.shared";
+/// The label of a service that lists, with commas, the volumes on whose machine its own new volumes should be created.
+pub const BESIDE_LABEL: &str = "rmachine.volumes.beside";
 /// The beginning of the error of a task that its machine did not start, in order to protect a database.
 pub const DECLARED_VOLUME: &str = "the image's VOLUME";
 
@@ -74,6 +76,8 @@ pub struct Volume {
     pub earlier_sharers: BTreeSet<String>,
     /// Where each service last ran with the volume, by the service's id.
     pub mount_points: BTreeMap<String, BTreeSet<String>>,
+    /// The same by the service's name. It outlasts the services, so that a later deployment can tell what it would hide.
+    pub last_mounts: BTreeMap<String, BTreeSet<String>>,
 }
 
 impl Volume {
@@ -94,6 +98,14 @@ impl Volume {
     /// Returns the name by which users know the volume: that of its claim, or else its own.
     pub fn title(&self) -> &str {
         if self.claim.is_empty() { &self.name } else { &self.claim }
+    }
+
+    /// Returns whether this volume may have taken the place of `other`, because it has its name and was created after
+    /// its last backup.
+    pub fn may_succeed(&self, other: &Self) -> bool {
+        let is_in_its_place = self.hostname == other.hostname || !(self.per_machine || other.per_machine);
+        let ended = other.last_backup.as_ref().map_or(other.created_at, |backup| backup.time);
+        self.name == other.name && is_in_its_place && self.created_at > ended
     }
 
     /// Returns the mark of the directory that holds the present data.

@@ -162,6 +162,11 @@ pub(crate) struct Stay<'h> {
 }
 
 impl Home {
+    /// The machine on which the slot last ran, and the sources of its bind mounts there.
+    pub(crate) fn directories(&self) -> (&str, impl Iterator<Item = &String>) {
+        (&self.present.machine, self.present.names().filter(|name| name.starts_with('/')))
+    }
+
     /// The volumes that the slot has used, without its bind mounts.
     pub(crate) fn stays(&self) -> impl Iterator<Item = Stay<'_>> {
         let locations = self.former.iter().map(|it| (it, false)).chain([(&self.present, true)]);

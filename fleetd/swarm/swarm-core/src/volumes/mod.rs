@@ -6,6 +6,7 @@
 //! [`requests`] checks what operators ask for. The tests are in `tests/it/volumes`.
 
 mod claims;
+mod directories;
 mod mounts;
 mod policy;
 mod records;

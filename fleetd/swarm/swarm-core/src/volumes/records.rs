@@ -6,7 +6,7 @@ use swarm_api::NodeRole;
 use swarm_api::volumes::{Condition, Holding, Inventory, Origin, Volume};
 
 use super::{Catalog, DataChange, Forgotten, policy};
-use crate::State;
+use crate::{State, TaskRecord};
 
 /// A working copy of a [`Catalog`]'s records.
 pub(crate) struct Records<'a> {
@@ -18,6 +18,8 @@ pub(crate) struct Records<'a> {
     /// The ids of anonymous volumes, by service id.
     anonymous: BTreeMap<String, BTreeSet<String>>,
     pub(super) forgotten: BTreeMap<String, Forgotten>,
+    /// The tasks with [directories](super::directories) that this pass has assigned.
+    pub(super) placed: Vec<TaskRecord>,
 }
 
 impl<'a> Records<'a> {
@@ -29,6 +31,7 @@ impl<'a> Records<'a> {
             places: BTreeMap::new(),
             anonymous: BTreeMap::new(),
             forgotten: catalog.forgotten.clone(),
+            placed: Vec::new(),
         };
         catalog.volumes.values().for_each(|volume| records.put(volume.clone()));
         records

@@ -88,6 +88,10 @@ impl<'a> Requests<'a> {
         if !request.new_name.is_empty() {
             let claim = self.records.all().find(|other| other.claim == request.new_name).cloned();
             volume = claim.map_or_else(|| self.copy_of(&volume, &request.new_name), Ok)?;
+        } else if let Some(lost) = self.lost_predecessor(&volume) {
+            self.records.forget(&lost.id);
+            volume.machine = lost.machine;
+            volume.users = lost.users;
         }
         refuse_if(
             volume.persistent_volume().is_some() && claims::entry(&self.records, &volume).is_none(),
@@ -193,6 +197,7 @@ impl<'a> Requests<'a> {
         let successor = successor.filter(|other| !other.per_machine && !self.is_restored(other));
         if let Some(other) = successor.or(self.records.at(&volume.machine, &volume.name))
             && request.new_name.is_empty()
+            && self.lost_predecessor(&volume).is_none_or(|lost| lost.id != other.id)
         {
             return Err(refusal(format!(
                 "{0} has a newer volume {1}: restore under another name, or first run `rmachine volume rm {1}`",
@@ -200,6 +205,21 @@ impl<'a> Requests<'a> {
             )));
         }
         Ok(volume)
+    }
+
+    /// Returns the lost volume that a volume of the bucket had replaced. A store that was restored from before that
+    /// change still has the record, and its services wait for it.
+    fn lost_predecessor(&self, saved: &Volume) -> Option<Volume> {
+        let is_predecessor = |old: &&Volume| {
+            saved.may_succeed(old)
+                && self.records.condition(old) == Condition::MachineRemoved
+                && !is_transferring(old)
+        };
+        if self.records.get(&saved.id).is_some() {
+            return None;
+        }
+        let predecessors = self.records.named(&saved.name).filter(is_predecessor);
+        predecessors.max_by_key(|old| old.hostname == saved.hostname).cloned()
     }
 
     /// Whether a volume comes from a backup or another machine, as the volumes of a spread service do after the loss of

@@ -7,11 +7,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use swarm_api::Timestamp;
-use swarm_api::volumes::{Condition, Origin, Volume};
+use swarm_api::volumes::{BESIDE_LABEL, Condition, Origin, Volume};
 
 use super::policy::{self, Policy, Sharing};
 use super::upkeep::{Adoption, hostname, is_global, is_transferring};
-use super::{Records, mounts, transfers, uses};
+use super::{Records, directories, mounts, transfers, uses};
 use crate::homes::{self, Homes, Location};
 use crate::placement::Constraint;
 use crate::platforms::{self, Mismatches};
@@ -29,7 +29,7 @@ pub(crate) enum Site {
 /// What speaks for and against the machines of a task that has a choice.
 #[derive(Default)]
 pub(crate) struct Choice {
-    /// The machines that have one of the task's volumes.
+    /// The machines that have one of the task's volumes, or a volume that a later service will mount with them.
     pub(crate) preferred: BTreeSet<String>,
     /// The constraints of the other services that will have to follow the task's new volumes.
     pub(crate) constraints: Vec<Constraint>,
@@ -83,7 +83,9 @@ impl Locator<'_, '_> {
             _ => mounts::named(self.state, task),
         };
         let anonymous: Vec<_> = mounts::anonymous(self.state, self.records, task).collect();
-        if home.is_none() && anonymous.is_empty() && mounts::sources(&task.spec).next().is_none() {
+        let has_directories = directories::created(&task.spec).next().is_some();
+        let has_volumes = !anonymous.is_empty() || mounts::sources(&task.spec).next().is_some();
+        if home.is_none() && !has_volumes && !has_directories {
             return None;
         }
         // The names that tie the task to each machine.
@@ -103,6 +105,14 @@ impl Locator<'_, '_> {
                     Ok(None) => {}
                     Err(reason) => return Some(Site::Nowhere(reason)),
                 }
+            }
+        }
+        if home.is_none() && has_directories {
+            let mut holders = directories::holders(self.state, self.homes, self.records, task);
+            holders.retain(|(machine, _)| self.suits(task, machine));
+            let holder = holders.iter().find(|(machine, _)| ties.contains_key(machine)).or(holders.first());
+            if let Some((machine, directory)) = holder {
+                ties.entry(machine.clone()).or_default().insert(directory.clone());
             }
         }
         if let crate::Slot::Machine(machine) = &task.slot {
@@ -248,6 +258,10 @@ impl Locator<'_, '_> {
             }
         }
         if sharing == Sharing::Cluster {
+            let beside = service.spec.labels.get(BESIDE_LABEL).into_iter().flat_map(|list| list.split(','));
+            choice
+                .preferred
+                .extend(beside.flat_map(|name| self.records.named(name)).map(|it| it.machine.clone()));
             let followers = self.state.services.values().filter(|other| {
                 Sharing::of(&other.spec) == Sharing::Cluster
                     && mounts::sources(&other.spec.task_template).any(|source| named.contains(source))
@@ -325,6 +339,9 @@ pub(crate) fn claim<'a>(
     let is_cache = Sharing::of(&service.spec) == Sharing::Cache;
     let plain: Vec<_> = mounts::sources(&task.spec).collect();
     let has_name_of_machine = plain.iter().any(|source| mounts::depends_on_machine(source));
+    if directories::created(&task.spec).next().is_some() {
+        records.placed.push(task.clone());
+    }
     let mut adoption = Adoption { state, records, new_id, date };
     for name in mounts::named(state, task) {
         if is_cache && !uses::follows(state, service, &name) {

@@ -31,6 +31,7 @@ impl<'a> Uses<'a> {
     pub(super) fn describe(&self, state: &State, records: &Records<'_>, volume: &mut Volume) {
         volume.mount_points.retain(|id, _| state.services.contains_key(id) && !self.0.contains_key(&**id));
         volume.sharers.clear();
+        let mut last_mounts = std::mem::take(&mut volume.last_mounts);
         let is_adopted_now = !records.catalog.volumes.contains_key(&volume.id);
         for service in state.services.values() {
             let name = &service.spec.name;
@@ -39,6 +40,9 @@ impl<'a> Uses<'a> {
                 && Sharing::of(&service.spec) != Sharing::Cache
             {
                 volume.mount_points.insert(service.id.clone(), paths.clone());
+                volume.last_mounts.insert(name.clone(), paths.clone());
+            } else if self.0.contains_key(service.id.as_str()) {
+                last_mounts.remove(name);
             }
             if !volume.users.contains(name) {
                 continue;
@@ -49,6 +53,9 @@ impl<'a> Uses<'a> {
             if volume.earlier_sharers.contains(name) || may_share(records, service, &volume.name) {
                 volume.sharers.insert(name.clone());
             }
+        }
+        if volume.last_mounts.is_empty() {
+            volume.last_mounts = last_mounts;
         }
     }
 }

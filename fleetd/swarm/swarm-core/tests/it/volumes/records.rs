@@ -356,6 +356,68 @@ fn a_mount_point_is_on_record_until_the_service_runs_without_it() {
 }
 
 #[test]
+fn a_new_volume_is_created_beside_those_that_its_service_names() {
+    let mut world = database(json!({}));
+    world.create(
+        "web",
+        &[mounts(&["uploads"]), json!({ "Labels": { "rmachine.volumes.beside": "absent,data" } })],
+    );
+    world.create("wiki", &[mounts(&["pages"])]);
+    world.run(3);
+    assert_eq!(places(&world), "data@m0 pages@m1 uploads@m0");
+}
+
+#[test]
+fn the_last_mounts_outlast_their_service() {
+    let mut world = database(json!({}));
+    let last_mounts = |world: &World| json!(record(world, "data").last_mounts);
+    world.run(3);
+    world.remove("db");
+    world.run(10);
+    assert_eq!(last_mounts(&world), json!({ "db": ["/data"] }));
+    world.create("pg", &[mounts(&["data"])]);
+    world.run(10);
+    assert_eq!(last_mounts(&world), json!({ "pg": ["/data"] }));
+    world.update("pg", &[mounts(&[])]);
+    world.run(10);
+    assert_eq!(last_mounts(&world), json!({}));
+}
+
+#[test]
+fn the_services_of_a_stack_share_a_directory_on_one_machine() {
+    let binding = |source: &str, is_read_only: bool| {
+        let options = json!({ "CreateMountpoint": true });
+        let mount = json!({ "Type": "bind", "Source": source, "Target": "/d", "ReadOnly": is_read_only, "BindOptions": options });
+        let mut labels = json!({ "com.docker.stack.namespace": "shop" });
+        if !is_read_only {
+            labels["rmachine.volumes"] = "wait".into();
+        }
+        json!({ "Labels": labels, "TaskTemplate.ContainerSpec.Mounts": [mount] })
+    };
+    let mut world = World::new(3);
+    world.create("shop_proxy", &[binding("/srv/uploads/public", true)]);
+    world.create("shop_web", &[replicas(2), binding("/srv/uploads", false)]);
+    world.run(5);
+    world.create("shop_worker", &[binding("/srv/uploads", false)]);
+    world.create("shop_pinned", &[binding("/srv/uploads", true), on("m1")]);
+    world.create("shop_readers", &[replicas(2), binding("/srv/settings", true)]);
+    world.run(5);
+    let together = |world: &World| ["shop_proxy", "shop_web", "shop_worker"].map(|it| world.running(it));
+    assert_eq!(together(&world), ["v1@m0", "v1@m0 v1@m0", "v1@m0"]);
+    assert_eq!(world.running("shop_pinned"), "v1@m1");
+    assert_eq!(world.running("shop_readers"), "v1@m1 v1@m2");
+
+    // Neither a renamed directory nor a renamed service leaves the data.
+    world.update("shop_worker", &[binding("/srv/renamed", false)]);
+    world.remove("shop_web");
+    world.remove("shop_proxy");
+    world.run(10);
+    world.create("shop_app", &[binding("/srv/uploads", false)]);
+    world.run(10);
+    assert_eq!([world.running("shop_worker"), world.running("shop_app")], ["v1@m0"; 2]);
+}
+
+#[test]
 fn start_first_needs_a_volume_that_may_be_shared() {
     let world = World::new(1);
     let create = |mount: Value, more: Value| {

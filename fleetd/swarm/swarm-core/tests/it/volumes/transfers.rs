@@ -278,6 +278,26 @@ fn the_volumes_of_a_lost_machine_come_back_together_and_only_after_its_removal()
 }
 
 #[test]
+fn a_volume_that_was_created_again_takes_the_place_of_its_lost_predecessor() {
+    let mut world = World::new(2);
+    world.create("db", &[mounts(&["data"])]);
+    world.run(3);
+    let mut request = back_up(&mut world, "data");
+    let newer = request.saved.as_mut().unwrap();
+    newer.id = "newer".into();
+    newer.created_at = newer.created_at + SECOND;
+    assert!(restore(&mut world, &request).is_err());
+    world.end_containers(TaskState::Failed);
+    world.disconnect("m0");
+    world.write(nodes::removal("m0"));
+    world.run(30);
+    restore(&mut world, &request).unwrap();
+    world.run(10);
+    assert_eq!((record(&world, "data").id.as_str(), world.running("db").as_str()), ("newer", "v1@m1"));
+    assert!(world.disks.rows("m1", "data").is_superset(&world.disks.bucket["data"]));
+}
+
+#[test]
 fn a_store_from_before_a_move_finds_the_moved_volumes() {
     let mut world = shop();
     let volumes = world.catalog.volumes.clone();
