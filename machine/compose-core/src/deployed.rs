@@ -5,6 +5,7 @@
 
 use serde_json::Value;
 use swarm_api::settings::OWN_NAMES_LABEL;
+use swarm_api::volumes::BESIDE_LABEL;
 
 use crate::defaults::has_replicas;
 use crate::fields::{self, at, container, items, text};
@@ -21,6 +22,10 @@ impl Service {
     pub fn keep_deployed(&mut self, deployed: &Value) {
         keep_spelling(&mut self.spec, deployed);
         self.keep_required_sources(deployed);
+        // This label has no effect once the service's volumes exist.
+        if differences(&container(&self.spec)["Mounts"], &container(deployed)["Mounts"]).is_empty() {
+            self.spec["Labels"][BESIDE_LABEL] = deployed["Labels"][BESIDE_LABEL].clone();
+        }
         // Its replicas may have data in anonymous volumes, which start-first would leave behind.
         let stops_first = deployed["UpdateConfig"]["Order"] != "start-first";
         if self.defaults.has_order && stops_first && has_replicas(deployed) && has_health_check(deployed) {

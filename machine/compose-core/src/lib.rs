@@ -7,6 +7,7 @@
 //! Names and specs equal those of `docker stack deploy` wherever that behaves like Compose, because any difference in
 //! a spec restarts its tasks. `tests` compares the two, and `keys::tests` the table with Compose's schema.
 
+mod companions;
 mod defaults;
 mod deployed;
 mod deployment;

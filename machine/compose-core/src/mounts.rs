@@ -35,8 +35,7 @@ pub(crate) fn translate(project: &mut Project<'_>, draft: &mut Draft<'_>, mounts
         };
         if let Some(other) = mounts.sharer(draft.key, mount) {
             let note = format!(
-                "{other} sees the same files only if both run on one machine; use a named volume, or the same \
-                 `deploy.placement` for both"
+                "{other} shares this path, so both start on one machine unless their `deploy` says otherwise"
             );
             project.report.note(&mount.path, note);
         }
@@ -182,7 +181,7 @@ fn from_workstation(
     }
     if let Some(spec) = in_volume(project, mount, local) {
         let context = text(&project.model["services"][draft.key]["build"]["context"]);
-        if Path::new(&context).starts_with(&local.path) {
+        if local.holds_sources(Path::new(&context), project.files) {
             let problem = format!(
                 "{} holds the service's sources, and as a volume would keep their first version forever",
                 local.portable
@@ -190,7 +189,7 @@ fn from_workstation(
             project.report.refuse(
                 &mount.path,
                 problem,
-                "remove the mount, or add `:ro` wherever it is mounted",
+                "remove the mount, or add `:ro` wherever it is mounted; for data, use a named volume",
             );
         }
         return Some(spec);

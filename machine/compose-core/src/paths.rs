@@ -11,13 +11,17 @@ use serde_json::{Value, json};
 use crate::fields::{entries, items, text};
 use crate::mounts::is_system;
 use crate::project::{Project, unescape};
-use crate::{Entry, Origin, Volume};
+use crate::{Entry, Files, Origin, Volume};
 
 /// The endings of files that an application writes to.
 const DATA_FILES: &str = ".db .sqlite .sqlite3 .rdb .log acme.json";
 /// The endings of names that are meant to be files. Compose would create a directory in the place of a missing one.
 const OTHER_FILES: &str = ".cfg .cnf .conf .crt .env .ini .json .key .pem .php .properties .py .sh .sql .toml .txt \
     .xml .yaml .yml Caddyfile";
+
+/// The endings of a program's source files.
+const SOURCE_FILES: &str =
+    ".c .cjs .cpp .cs .ex .go .java .js .jsx .kt .mjs .php .py .rb .rs .svelte .ts .tsx .vue";
 
 /// The mounts of each service, by its key.
 pub(crate) struct Mounts(BTreeMap<String, Vec<Mount>>);
@@ -52,6 +56,14 @@ impl Local {
         let parts: Vec<_> = self.portable.split('/').filter_map(part).collect();
         let slug = parts.join("-").replace(|c: char| !c.is_ascii_alphanumeric() && !"-_.".contains(c), "-");
         if slug.is_empty() { "project".to_owned() } else { slug }
+    }
+
+    /// Whether this path holds sources of an image that is built from `context`. A directory within the context may
+    /// also be one for data.
+    pub(crate) fn holds_sources(&self, context: &Path, files: &dyn Files) -> bool {
+        let has_source_file = || files.sample(&self.path).iter().any(|file| has_ending(file, SOURCE_FILES));
+        context.starts_with(&self.path)
+            || context.is_absolute() && self.path.starts_with(context) && has_source_file()
     }
 
     /// Whether a writable mount of this path holds data. Most single files are settings whose mount only lacks `:ro`.

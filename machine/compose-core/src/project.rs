@@ -27,6 +27,7 @@ pub fn translate(model: &Value, files: &dyn Files, options: &Options) -> Result<
         let service = service::translate(&mut project, key, &mounts);
         project.deployment.services.push(service);
     }
+    crate::companions::label(&mut project.deployment.services);
     networks::check_fixed_addresses(&mut project);
     ports::check_conflicts(&mut project);
     order::sort(&mut project.deployment.services, &mut project.report);

@@ -10,6 +10,10 @@ pub trait Files {
     fn entry(&self, path: &Path) -> Result<Entry, String>;
     /// Reads a file. It is only called for an [`Entry::File`] of at most a megabyte.
     fn read(&self, path: &Path) -> Result<Vec<u8>, String>;
+    /// Returns some of the files below a directory, those nearest to it first. Unreadable directories are left out.
+    fn sample(&self, _directory: &Path) -> Vec<PathBuf> {
+        Vec::new()
+    }
     /// Returns a variable as Compose sees it, which includes those of `.env`: see `docker compose config --environment`.
     fn variable(&self, name: &str) -> Option<String>;
 }

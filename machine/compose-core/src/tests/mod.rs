@@ -42,6 +42,11 @@ impl Files for Workstation<'_> {
         Ok(self.find(path).unwrap().1.into())
     }
 
+    fn sample(&self, directory: &Path) -> Vec<PathBuf> {
+        let paths = self.0.iter().map(|(name, ..)| Path::new("/shop").join(name));
+        paths.filter(|path| path.starts_with(directory)).collect()
+    }
+
     fn variable(&self, name: &str) -> Option<String> {
         (name == "TOKEN").then(|| "hunter2".to_owned())
     }

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use serde_json::{Value, json};
 
-use super::{attempt, bind, container_of, refusals, service, settings_of};
+use super::{attempt, bind, container_of, deploy, refusals, service, settings_of};
 use crate::FileKind;
 
 #[test]
@@ -104,7 +104,7 @@ fn services_that_share_an_absolute_path_are_named() {
     } });
     let notes = attempt(model, &[]).unwrap().notes;
     let places =
-        Vec::from_iter(notes.iter().filter(|it| it.text.contains("the same files")).map(|it| &it.path));
+        Vec::from_iter(notes.iter().filter(|it| it.text.contains("shares this path")).map(|it| &it.path));
     assert_eq!(places, ["services.proxy.volumes.0", "services.web.volumes.0"]);
 }
 
@@ -116,6 +116,28 @@ fn a_volume_may_not_hide_the_sources_of_a_build() {
     };
     assert_eq!(refusals(mounting("./app"), &[("app/", "", 0)]), ["services.web.volumes.0"]);
     assert!(attempt(mounting("./app/uploads"), &[("app/", "", 0)]).is_ok());
+    let files =
+        [("app/src/", "", 0), ("app/src/lib/main.py", "", 0), ("app/up/", "", 0), ("app/up/a.png", "", 0)];
+    assert_eq!(refusals(mounting("./app/src"), &files), ["services.web.volumes.0"]);
+    assert!(attempt(mounting("./app/up"), &files).is_ok());
+}
+
+#[test]
+fn volumes_that_a_third_service_mounts_together_are_created_together() {
+    let mounting = |names: &[&str]| {
+        let mount = |name: &&str| json!({ "type": "volume", "source": name, "target": format!("/{name}") });
+        json!({ "volumes": Vec::from_iter(names.iter().map(mount)) })
+    };
+    let deployment = deploy(json!({
+        "backup": mounting(&["rows", "uploads"]),
+        "db": mounting(&["rows"]),
+        "web": mounting(&["uploads", "sessions"]),
+        "wiki": mounting(&["pages"]),
+    }));
+    let beside = |key| &service(&deployment, key).spec["Labels"]["rmachine.volumes.beside"];
+    assert_eq!(beside("db"), "shop_sessions,shop_uploads");
+    assert_eq!(beside("web"), "shop_rows");
+    assert!(beside("wiki").is_null());
 }
 
 #[test]

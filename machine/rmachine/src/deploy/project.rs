@@ -16,6 +16,8 @@ use crate::commands::image::push::{neutral_client, wait};
 
 /// Compose may have to fetch the files that a project includes.
 const TIMEOUT: Duration = Duration::from_secs(120);
+/// After this many entries, the search for source files in a mounted directory ends.
+const SAMPLE_SIZE: usize = 2000;
 /// The files that Compose looks for in the working directory and its parents.
 const DEFAULT_FILES: [&str; 4] = ["compose.yaml", "compose.yml", "docker-compose.yml", "docker-compose.yaml"];
 pub(crate) const INSTALL_HINT: &str =
@@ -238,6 +240,18 @@ impl Files for Workstation<'_> {
 
     fn read(&self, path: &Path) -> Result<Vec<u8>, String> {
         std::fs::read(path).map_err(|error| error.to_string())
+    }
+
+    fn sample(&self, directory: &Path) -> Vec<PathBuf> {
+        let mut found = vec![directory.to_owned()];
+        let mut next = 0;
+        while next < found.len() && found.len() < SAMPLE_SIZE {
+            let entries = found[next].read_dir().into_iter().flatten().flatten();
+            found.extend(entries.take(SAMPLE_SIZE).map(|entry| entry.path()));
+            next += 1;
+        }
+        found.retain(|path| path.is_file());
+        found
     }
 
     fn variable(&self, name: &str) -> Option<String> {
