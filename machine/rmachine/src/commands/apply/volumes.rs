@@ -10,7 +10,7 @@ use serde_json::Value;
 use super::{Run, stacks};
 use crate::deploy::forecast::{self, Change, Effect};
 use crate::deploy::swarm::stack_of;
-use crate::deploy::volumes::{anonymous_of, existing_volumes};
+use crate::deploy::volumes::{anonymous_of, existing_volumes, records};
 use crate::volumes::departure::{self, Action, Request};
 
 /// What a plan does to volumes.
@@ -86,19 +86,19 @@ fn effects(run: &Run<'_>, plan: &Plan, observed: &Observed) -> Result<BTreeSet<E
     }
     let has_swarm = observed.serving > 0;
     let services = if has_swarm { stacks::manager(run)?.list("/services")? } else { Vec::new() };
-    let change = change(run, plan, &services);
+    let records = if has_swarm { records(run.context, run.cluster)? } else { Vec::new() };
+    let mut change = change(run, plan, &services);
+    change.observe(&services, &records);
     let mut existing = BTreeSet::new();
     if has_swarm && change.new_uses().next().is_some() {
         let running = observed.machines.iter().filter(|found| found.state == State::Running);
         let names: Vec<_> = running.map(|found| found.name.clone()).collect();
-        existing = existing_volumes(run.context, run.cluster, &names)?;
+        existing = existing_volumes(run.context, &records, &names);
     }
     let mut effects = change.effects(&existing);
     let is_deployed = |name: &str| run.input.stacks.iter().any(|stack| stack.has_service(name));
     let removed = Vec::from_iter(change.replaced.iter().filter(|name| !is_deployed(name)).cloned());
-    if !removed.is_empty() {
-        effects.extend(anonymous_of(run.context, run.cluster, &removed)?);
-    }
+    effects.extend(anonymous_of(&records, &removed));
     effects
         .retain(|effect| !matches!(effect, Effect::StartsEmpty { volume } if stacks::is_filled(run, volume)));
     Ok(effects)
@@ -116,12 +116,10 @@ fn change(run: &Run<'_>, plan: &Plan, services: &[Value]) -> Change {
         let stack = stack_of(service).unwrap_or_default().to_owned();
         let removals = [Step::Delete(Kind::Service, name.clone()), Step::Delete(Kind::Stack, stack)];
         if removals.iter().any(|step| plan.steps.contains(step)) {
-            change.replaced.insert(name.clone());
+            change.replaced.insert(name);
         } else if removals.into_iter().any(|step| plan.notes.contains(&Note::NeedsPrune(step))) {
-            change.surplus.insert(name.clone());
+            change.surplus.insert(name);
         }
-        change.present.extend(forecast::uses(&service["Spec"]));
-        change.services.insert(name);
     }
     change
 }

@@ -242,6 +242,11 @@ fn mount(
     container["Labels"][DIGEST_LABEL] = digest.into();
 }
 
+/// Returns the paths at which a deployed service has directories that have travelled with it.
+pub(super) fn targets(spec: &Value) -> BTreeSet<String> {
+    read_settings(container(spec)).unwrap_or_default().files.into_keys().collect()
+}
+
 fn container(spec: &Value) -> &Value {
     &spec["TaskTemplate"]["ContainerSpec"]
 }
