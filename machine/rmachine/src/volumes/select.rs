@@ -66,6 +66,14 @@ fn seconds(time: Timestamp) -> i64 {
     time.0.div_euclid(1_000_000_000)
 }
 
+/// Returns the volume among those of a bucket that has taken the place of a lost one, if there is one.
+pub(crate) fn successor<'a>(lost: &'a Volume, saved: &'a [Volume]) -> Option<&'a Volume> {
+    // The bucket may have a newer backup than a restored store knows.
+    let lost = saved.iter().find(|saved| saved.id == lost.id).unwrap_or(lost);
+    let successors = saved.iter().filter(|it| it.may_succeed(lost) && it.last_backup.is_some());
+    successors.max_by_key(|it| it.created_at)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

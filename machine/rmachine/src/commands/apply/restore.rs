@@ -21,7 +21,7 @@ use volume_health::age;
 use super::input::Input;
 use super::observe::ANSWER_TIMEOUT;
 use super::{Run, converge, stacks};
-use crate::volumes::{Volumes, now, watch};
+use crate::volumes::{Volumes, now, select, watch};
 
 /// How long the managers may refuse a restore, while the restored swarm gets to know its new machines.
 const START_TIMEOUT: Duration = Duration::from_secs(60);
@@ -180,7 +180,8 @@ fn restore_volumes(run: &Run<'_>, is_confirmed: bool) -> Result<(), Failure> {
         }
     })?;
     let saved = Vec::from_iter(volumes.saved()?.into_iter().map(|saved| saved.volume));
-    let selection = select(&records, &saved, &super::volumes::mounted_names(run));
+    let mounted = super::volumes::mounted_names(run);
+    let selection = select(&records, &saved, &mounted);
     for (volume, request) in &selection.restores {
         say!(
             "volume: {} is restored from its backup of {} ago",
@@ -203,9 +204,15 @@ fn restore_volumes(run: &Run<'_>, is_confirmed: bool) -> Result<(), Failure> {
     for (volume, request) in selection.restores {
         let namesake = machines.iter().find(|(name, _)| name.as_str() == volume.hostname).map(|(_, id)| id);
         let preferred = namesake.or(successors.get(&volume.machine));
+        let is_needed =
+            !volume.users.is_empty() || !volume.claim.is_empty() || mounted.contains(&volume.name);
         // A volume that fits no machine must not keep the others from coming back.
         let records = start(&volumes, &volume, &request, preferred, deadline).unwrap_or_else(|failure| {
-            failures.push(failure);
+            if is_needed {
+                failures.push(failure);
+            } else {
+                eprintln!("warning: {}; no service uses it, and its backups stay", failure.message);
+            }
             Vec::new()
         });
         context.cancel().check()?;
@@ -227,9 +234,7 @@ fn restore_volumes(run: &Run<'_>, is_confirmed: bool) -> Result<(), Failure> {
             old.title()
         ))
         .hint(format!(
-            "for the newer data, remove those services with `docker service rm`, and run {} and {}; for the older data, \
-             run {}; then repeat this command",
-            command("rm", &old.id),
+            "run {} for the newer data, or {} for the older; then repeat this command",
             command("restore", newer),
             command("restore", &old.id)
         ))
@@ -318,14 +323,7 @@ fn select(records: &[VolumeStatus], saved: &[Volume], mounted: &BTreeSet<String>
             selection.under_way.push(volume.clone());
         } else if *condition == Condition::MachineRemoved {
             let request = saved.iter().find(|saved| saved.id == volume.id).and_then(request_for);
-            let ended = request.as_ref().map_or(volume.created_at, |request| request.backup.time);
-            let is_successor = |other: &&Volume| {
-                let is_in_its_place =
-                    other.hostname == volume.hostname || !(other.per_machine || volume.per_machine);
-                let is_alike = other.name == volume.name && is_in_its_place;
-                is_alike && other.created_at > ended && other.last_backup.is_some()
-            };
-            if let Some(newer) = saved.iter().filter(is_successor).max_by_key(|it| it.created_at) {
+            if let Some(newer) = select::successor(volume, saved) {
                 selection.replaced.push((volume.clone(), newer.id.clone()));
                 continue;
             }

@@ -86,6 +86,15 @@ pub(super) fn run(volumes: &Volumes<'_>, listing: &Listing, args: &Restore) -> R
         Some(claim) => eprintln!("{}", consequence(&claim.volume, Some(claim), "")),
         None => eprintln!("{}", consequence(&volume, present, &request.new_name)),
     }
+    if present.is_some_and(|status| status.condition == Condition::MachineRemoved) {
+        let saved = Vec::from_iter(volumes.saved()?.into_iter().map(|saved| saved.volume));
+        if let Some(newer) = select::successor(&volume, &saved) {
+            let command = volumes.command(&format!("restore {}", newer.id));
+            eprintln!(
+                "WARNING: A volume of this name was created later, and {command} restores that one instead."
+            );
+        }
+    }
     if !args.yes && !ask("Are you sure?")? {
         return Err(Failure::new("nothing was restored").hint("`--yes` skips the question"));
     }
