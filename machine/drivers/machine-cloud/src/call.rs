@@ -1,10 +1,12 @@
 //! The context of one operation at a provider: its deadlines, retries, polling and cancellation.
 
+use std::fmt::Display;
 use std::time::{Duration, Instant};
 
 use machine_core::driver::{Cancel, DriverError, ErrorKind, Event, MachineDir, Observer, Session};
 use machine_store::{Lock, Store};
 
+use crate::error::NotHere;
 use crate::retry::Backoff;
 use crate::{ApiError, ApiResult};
 
@@ -111,6 +113,31 @@ impl<'a> Call<'a> {
             self.sleep(delay)?;
             attempt += 1;
         }
+    }
+
+    /// Requests a server in each location in turn, until one does not answer [`crate::Response::not_here`]. The caller
+    /// must leave out locations that cost more than the first.
+    ///
+    /// `what` names the server in messages, as in "a `cx23` server". If all locations refuse, `advice` supplies the hint.
+    pub fn try_locations<L: Display, T>(
+        &self,
+        what: &str,
+        locations: &[L],
+        mut request: impl FnMut(&L) -> ApiResult<T>,
+        advice: impl FnOnce() -> String,
+    ) -> ApiResult<T> {
+        let mut evidence = Vec::new();
+        for (index, location) in locations.iter().enumerate() {
+            let result = request(location);
+            let Some(reason) = result.as_ref().err().and_then(NotHere::of) else { return result };
+            if let Some(next) = locations.get(index + 1) {
+                self.warn(format!("{location} refused {what}, so {next} is tried: {reason}"));
+            }
+            evidence.push(format!("{location}: {reason}"));
+        }
+        let names: Vec<String> = locations.iter().map(L::to_string).collect();
+        let error = DriverError::failed(format!("{what} is not available in {}", names.join(", ")));
+        Err(DriverError { evidence, ..error.hint(advice()) }.into())
     }
 
     /// Polls at least once, until there is a value or `limit` has passed.

@@ -140,6 +140,9 @@ impl ServerDriver {
         call.step("creating the server");
         self.provider.create(&call, &Launch { machine, owner: Owner::of(machine)?, public_key, ignition })?;
         call.wait_for("the new server to be listed", || self.provider.server(&call, machine))?;
+        if let Some((key, location)) = self.provider.chosen_location(&call, machine)? {
+            self.record.get_mut().set_setting(key, location);
+        }
         self.start(session)?;
         call.step(format!("the server runs at {}", self.record.borrow().address));
         Ok(())

@@ -1,5 +1,12 @@
-//! Errors of a provider, classified by what the caller may do next.
+//! Errors of a provider, classified by what the caller may do next. Each driver sorts a refusal into one of three kinds:
+//!
+//! | kind | error | what happens |
+//! | --- | --- | --- |
+//! | not yet | [`ApiError::Busy`], [`ApiError::Lost`] | [`crate::Call::retry`] repeats the request within a deadline |
+//! | not here | [`crate::Response::not_here`] | [`crate::Call::try_locations`] tries the next location |
+//! | never | any other [`ApiError::Fatal`] | the hint says what to change |
 
+use std::fmt;
 use std::time::Duration;
 
 use machine_core::driver::DriverError;
@@ -26,6 +33,27 @@ pub enum ApiError {
     /// The request failed, and a retry would not help.
     Fatal(DriverError),
 }
+
+/// The cause of an [`ApiError::Fatal`] that applies only to the requested location.
+#[derive(Debug)]
+pub(crate) struct NotHere {
+    pub(crate) reason: String,
+}
+
+impl NotHere {
+    pub(crate) fn of(error: &ApiError) -> Option<&Self> {
+        let ApiError::Fatal(error) = error else { return None };
+        error.source.as_ref()?.downcast_ref()
+    }
+}
+
+impl fmt::Display for NotHere {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.reason)
+    }
+}
+
+impl std::error::Error for NotHere {}
 
 impl From<DriverError> for ApiError {
     fn from(error: DriverError) -> Self {

@@ -14,6 +14,7 @@ use tokio_util::io::ReaderStream;
 use url::{Host, Url};
 
 use crate::call::CANCEL_INTERVAL;
+use crate::error::NotHere;
 use crate::retry::requested_delay;
 use crate::tls;
 use crate::{ApiError, ApiResult, Call, Fingerprint};
@@ -229,6 +230,13 @@ impl Response {
     #[must_use]
     pub fn busy(&self, reason: &str) -> ApiError {
         ApiError::Busy { message: self.describe(reason), retry_after: self.retry_after }
+    }
+
+    /// The error for a request that had no effect, and that another location may accept. `hint` is shown if the
+    /// request has no other location, as when a stopped server is started.
+    #[must_use]
+    pub fn not_here(&self, reason: &str, hint: &str) -> ApiError {
+        DriverError::failed(self.context.as_str()).source(NotHere { reason: reason.into() }).hint(hint).into()
     }
 
     /// Builds an error from the status code alone. `reason` may be empty. `hint` is used if the rejection is permanent.

@@ -35,6 +35,12 @@ pub trait Provider: Send {
     /// The machine's server, if it has one.
     fn server(&self, call: &Call<'_>, machine: &MachineDir) -> ApiResult<Option<Server>>;
 
+    /// If the driver chose the server's location, returns the key of the stored setting for a location, and the value
+    /// that names the server's.
+    fn chosen_location(&self, _call: &Call<'_>, _machine: &MachineDir) -> ApiResult<Option<(&str, String)>> {
+        Ok(None)
+    }
+
     /// Requests a change of state, once. The caller retries and waits.
     fn power(&self, call: &Call<'_>, machine: &MachineDir, server: &Server, power: Power) -> ApiResult<()>;
 

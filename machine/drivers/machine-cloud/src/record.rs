@@ -66,6 +66,12 @@ impl ServerRecord {
         }
     }
 
+    pub(crate) fn set_setting(&mut self, key: &str, value: String) {
+        if let Some(Value::Object(settings)) = &mut self.provider_settings {
+            settings.insert(key.into(), value.into());
+        }
+    }
+
     pub(crate) fn has_server(&self) -> bool {
         self.provider_id.is_some() || self.is_from_docker_machine()
     }
