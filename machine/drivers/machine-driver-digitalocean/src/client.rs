@@ -97,6 +97,16 @@ fn classify(operation: &str, response: &Response) -> ApiError {
         {
             return ApiError::Exists(response.describe(&message));
         }
+        // DigitalOcean has one code for all of these.
+        422 if operation == "POST /v2/droplets" && is_regional(&message) => {
+            return response.not_here(&message, "");
+        }
+        422 if message.contains("droplet limit") => {
+            "raise the team's droplet limit in DigitalOcean's control panel, or free droplets with `rmachine gc -d digitalocean`"
+        }
+        422 if message.contains("size is currently restricted") => {
+            "choose a smaller `--digitalocean-size`, or ask DigitalOcean's support to unlock this one"
+        }
         401 => "check DIGITALOCEAN_ACCESS_TOKEN",
         403 if operation.contains("/firewalls") || operation.contains("/vpcs") => {
             "for a cluster's network, the token must read, create, change and remove firewalls, VPCs and tags"
@@ -109,4 +119,9 @@ fn classify(operation: &str, response: &Response) -> ApiError {
     };
     let cause = Rejection { status: response.status, message };
     DriverError::failed(format!("DigitalOcean: {operation}")).source(cause).hint(hint).into()
+}
+
+/// Returns whether a droplet was refused because its region is closed or lacks its size.
+fn is_regional(message: &str) -> bool {
+    ["Region is not available", "Size is not available in this region"].iter().any(|it| message.contains(it))
 }

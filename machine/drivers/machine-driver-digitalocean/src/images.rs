@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use machine_cloud::{ApiResult, Owner, claims};
+use machine_cloud::{ApiError, ApiResult, Owner, claims};
 use machine_core::driver::{DriverError, ErrorKind, MachineDir};
 use machine_driver::Resource;
 use serde::Deserialize;
@@ -52,6 +52,13 @@ impl Client<'_> {
         })
     }
 
+    /// Deletes the image from `url` after DigitalOcean has refused the machine's droplet, unless another machine uses it.
+    pub(crate) fn abandon_image(&self, machine: &MachineDir, url: &str, region: &str, error: &ApiError) {
+        let id = claims::id(&name_of(url, region));
+        let delete = |image: &Resource| self.delete(&format!("/v2/images/{}", image.id));
+        claims::abandon_image(self.call, machine, id, error, || self.imported_images(), delete);
+    }
+
     /// Lists the images that any store has imported. A droplet snapshot may carry our tags too, so an image is listed
     /// only if the owner id in its tags is derived from the image's name.
     pub(crate) fn imported_images(&self) -> ApiResult<Vec<Resource>> {
@@ -67,7 +74,7 @@ impl Client<'_> {
     }
 
     fn find_or_import(&self, machine: &MachineDir, url: &str, region: &str) -> ApiResult<Image> {
-        let name = format!("hostos-{region}-{:x}", md5::compute(url));
+        let name = name_of(url, region);
         let mut tags = claims::add(machine, claims::id(&name))?.tags();
         tags.push("rmachine".into());
         let request =
@@ -85,4 +92,8 @@ impl Client<'_> {
             self.send("POST", "/v2/images", &request)?.field("image")
         })
     }
+}
+
+fn name_of(url: &str, region: &str) -> String {
+    format!("hostos-{region}-{:x}", md5::compute(url))
 }

@@ -16,6 +16,7 @@ mod inventory;
 mod keys;
 mod kind;
 mod provider;
+mod sizes;
 mod token;
 
 pub use api::{Api, ApiError};

@@ -59,6 +59,28 @@ impl DropletProvider {
         Ok(client.droplets_of(&self.config)?.iter().map(|droplet| droplet.id).min())
     }
 
+    /// Creates the droplet once with `create`. If DigitalOcean refuses it, lists the alternatives and gives up the image.
+    fn request_droplet(
+        &self,
+        client: &Client<'_>,
+        machine: &MachineDir,
+        create: impl Fn() -> ApiResult<u64>,
+    ) -> ApiResult<u64> {
+        let DropletConfig { image, region, size, .. } = &self.config;
+        let request =
+            |_: &&String| create_once(client.call, machine, DROPLET, || self.find_droplet(client), &create);
+        let has_members =
+            |network: &ClusterNetwork| network.other_members(machine).is_ok_and(|it| !it.is_empty());
+        let advice = || client.advice(&self.config, self.cluster_network.as_ref().is_some_and(has_members));
+        client.call.try_locations(&format!("a `{size}` droplet"), &[region], request, advice).inspect_err(
+            |error| {
+                if image.contains("://") {
+                    client.abandon_image(machine, image, region, error);
+                }
+            },
+        )
+    }
+
     /// Writes the cleanup file. Every release of rmachine needs this file to remove the machine's resources.
     fn mark_for_cleanup(&self, machine: &MachineDir, key_name: &str) -> Result<(), DriverError> {
         let mark = json!({ "endpoint": self.config.endpoint(), "droplet_tag": self.config.tag(), "key_name": key_name });
@@ -146,7 +168,7 @@ impl Provider for DropletProvider {
             }
         };
         let create = || Ok(client.create_droplet(&config, key, &user_data, vpc.as_deref())?.id);
-        let id = create_once(call, machine, DROPLET, || self.find_droplet(&client), create)?;
+        let id = self.request_droplet(&client, machine, create)?;
         self.droplet.set(Some(id));
         // Names are not unique here, so a request that took effect very late leaves a second droplet.
         client
