@@ -282,12 +282,25 @@ fn error(response: &Response) -> ApiError {
             fatal("check the credentials and this computer's clock")
         }
         "UnauthorizedOperation" => fatal(IAM_HINT),
-        "InsufficientInstanceCapacity" | "Unsupported" => fatal("try another zone or instance type"),
+        "InsufficientInstanceCapacity" | "InsufficientFreeAddressesInSubnet" | "SpotMaxPriceTooLow" => {
+            response.not_here(&reason, "try again later")
+        }
+        "Unsupported" => response.not_here(&reason, ""),
+        // EC2 learns of a new instance profile some seconds after IAM has created it.
+        "InvalidParameterValue" if reason.contains("Invalid IAM Instance Profile") => {
+            ApiError::NotFound(response.describe(&reason))
+        }
+        "InvalidParameterCombination" if reason.contains("Free Tier") => {
+            fatal("choose an `--amazonec2-instance-type` of the Free Tier, or upgrade the account's plan")
+        }
+        "VcpuLimitExceeded" | "InstanceLimitExceeded" | "MaxSpotInstanceCountExceeded" => fatal(
+            "raise the account's limit in Service Quotas, or free resources with `rmachine gc -d amazonec2`",
+        ),
+        "PendingVerification" => fatal("try again when AWS has sent its email, which can take hours"),
         "AccessDenied" => fatal("check the role's trust policy"),
         "RulesPerSecurityGroupLimitExceeded" => {
             fatal("raise the account's quota of rules per security group")
         }
-        "SpotMaxPriceTooLow" => fatal("raise `--amazonec2-spot-price`"),
         _ => response.error(&reason, ""),
     }
 }

@@ -4,9 +4,11 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use machine_cloud::cleanup::create_once;
 use machine_cloud::{ApiResult, Launch, binary_user_data};
+use machine_core::driver::MachineDir;
 
 use crate::api::{Api, Query};
 use crate::image::{self, Image};
+use crate::network::Subnet;
 use crate::provider::{INSTANCE, KEY_PAIR, instances, key_pairs};
 use crate::{AmazonEc2, firewall, network};
 
@@ -16,24 +18,51 @@ pub(crate) fn create(api: &Api<'_>, launch: &Launch<'_>) -> ApiResult<()> {
     let settings = api.settings;
     let machine = launch.machine;
     let user_data = binary_user_data(launch.ignition, settings.userdata.as_deref(), MAX_USER_DATA)?;
-    let subnet = network::subnet(api)?;
+    let subnets = network::subnets(api)?;
     let image = match &settings.own_image {
         Some(own) => own.ensure(api, machine)?,
         None => image::find(api)?,
     };
     let mut query = run_instances(settings, &image)
-        // With this token, EC2 answers a repeated request with the instance that the first request created.
-        .with("ClientToken", machine.id)
         .with("KeyName", key_pair(api, launch)?)
         .with("UserData", STANDARD.encode(user_data))
-        .with("NetworkInterface.1.SubnetId", &subnet.subnet_id)
         .tagged(&[INSTANCE, "volume", "network-interface"], &tags(settings, launch));
-    for (number, group) in (1..).zip(firewall::prepare(api, machine, &subnet.vpc_id)?) {
+    for (number, group) in (1..).zip(firewall::prepare(api, machine, &subnets[0].vpc_id)?) {
         query = query.with(&format!("NetworkInterface.1.SecurityGroupId.{number}"), group);
     }
+    let what = &format!("a `{}` instance", settings.instance_type);
+    let request = |subnet: &Subnet| run_in(api, machine, &query, subnet);
+    api.call.try_locations(what, &subnets, request, || advice(settings)).inspect_err(|error| {
+        if let Some(own) = &settings.own_image {
+            own.abandon(api, machine, error);
+        }
+    })
+}
+
+/// Requests the instance in this subnet, unless it exists in any subnet.
+fn run_in(api: &Api<'_>, machine: &MachineDir, query: &Query, subnet: &Subnet) -> ApiResult<()> {
+    // With this token, EC2 answers a repeated request with the instance that the first request created. It rejects a
+    // token that it has seen with other parameters, even in a request that it refused.
+    let query = query
+        .clone()
+        .with("ClientToken", format!("{}-{}", machine.id, subnet.subnet_id))
+        .with("NetworkInterface.1.SubnetId", &subnet.subnet_id);
     let find =
         || Ok(instances(api, Query::new("DescribeInstances").owned_by(Some(machine.id)))?.pop().map(drop));
     create_once(api.call, machine, INSTANCE, find, || api.send_when_known(&query).map(drop))
+}
+
+/// Returns the hint for an instance that none of the zones would create.
+fn advice(settings: &AmazonEc2) -> String {
+    let location = match settings.subnet_id {
+        Some(_) => "subnet-id",
+        None if settings.any_zone => "region",
+        None => "zone",
+    };
+    let spot = if settings.request_spot_instance { ", raise `--amazonec2-spot-price`" } else { "" };
+    format!(
+        "try again later{spot}, or choose another `--amazonec2-instance-type` or `--amazonec2-{location}`"
+    )
 }
 
 fn tags(settings: &AmazonEc2, launch: &Launch<'_>) -> Vec<(String, String)> {

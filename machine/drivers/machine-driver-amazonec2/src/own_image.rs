@@ -2,7 +2,7 @@
 //! removes it when no machine created from it is left in the store.
 
 use boot_disk::{InstallOptions, Installation, MINIMUM_SIZE, MemoryDisk, Release};
-use machine_cloud::{ApiResult, claims, optional};
+use machine_cloud::{ApiError, ApiResult, claims, optional};
 use machine_core::driver::{DriverError, ErrorKind, MachineDir};
 use machine_driver::{Arch, Resource};
 use machine_store::Store;
@@ -71,6 +71,12 @@ impl OwnImage {
         Err(DriverError::failed(message)
             .hint("remove it with `rmachine gc -d amazonec2`, and try again")
             .into())
+    }
+
+    /// Deletes the AMI after EC2 has refused the machine's instance, unless another machine uses it.
+    pub(crate) fn abandon(&self, api: &Api<'_>, machine: &MachineDir, error: &ApiError) {
+        let delete = |resource: &Resource| delete(api, &resource.kind, &resource.id);
+        claims::abandon_image(api.call, machine, claims::id(&self.name()), error, || resources(api), delete);
     }
 
     fn name(&self) -> String {

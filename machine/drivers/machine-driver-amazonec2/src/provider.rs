@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use clap::ArgMatches;
+use clap::parser::ValueSource;
 use machine_cloud::{
     ApiResult, Call, Cloud, Launch, Power, Provider, Server, System, binary_user_data, cleanup, optional,
 };
@@ -19,6 +20,7 @@ use uuid::Uuid;
 use crate::api::{Api, Query, Tags};
 use crate::firewall::{self, Group};
 use crate::own_image::{self, OwnImage};
+use crate::settings::ZONE;
 use crate::{AmazonEc2, image, launch, network};
 
 pub(crate) const INSTANCE: &str = "instance";
@@ -40,6 +42,8 @@ pub(crate) struct Instance {
     #[serde(default)]
     pub(crate) vpc_id: String,
     instance_state: InstanceState,
+    #[serde(default)]
+    placement: Value,
     ip_address: Option<IpAddr>,
     private_ip_address: Option<IpAddr>,
     #[serde(default)]
@@ -144,7 +148,7 @@ impl Provider for AmazonEc2 {
 
     fn check(&self, call: &Call<'_>, _machine: &MachineDir) -> ApiResult<()> {
         let api = Api::new(self, call)?;
-        firewall::check(&api, &network::subnet(&api)?.vpc_id)?;
+        firewall::check(&api, &network::subnets(&api)?[0].vpc_id)?;
         match &self.own_image {
             Some(own) => own.check(&api),
             None => image::find(&api).map(drop),
@@ -171,6 +175,15 @@ impl Provider for AmazonEc2 {
             ssh_user: self.ssh_user.clone(),
             ..Server::default()
         }))
+    }
+
+    fn chosen_location(&self, call: &Call<'_>, machine: &MachineDir) -> ApiResult<Option<(&str, String)>> {
+        if !self.any_zone {
+            return Ok(None);
+        }
+        let Some(instance) = instance_of(&Api::new(self, call)?, machine)? else { return Ok(None) };
+        let zone = instance.placement["availabilityZone"].as_str().unwrap_or_default();
+        Ok(network::letter(&self.region, zone).map(|letter| ("Zone", letter.to_owned())))
     }
 
     fn power(&self, call: &Call<'_>, _machine: &MachineDir, server: &Server, power: Power) -> ApiResult<()> {
@@ -282,6 +295,11 @@ impl Cloud for AmazonEc2 {
             &mut self.device_name,
         ] {
             value.take_if(|value| value.is_empty());
+        }
+        let is_default_zone = request.flags.value_source("amazonec2-zone") == Some(ValueSource::DefaultValue);
+        self.any_zone = self.subnet_id.is_none() && (is_default_zone || self.zone.is_empty());
+        if self.any_zone {
+            self.zone = network::zone_of_cluster(request, &self.region).unwrap_or_else(|| ZONE.into());
         }
         self.security_group.retain(|name| !name.is_empty());
         if !self.tags.len().is_multiple_of(2) {

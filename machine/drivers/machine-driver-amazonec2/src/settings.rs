@@ -13,6 +13,7 @@ use crate::config::Config;
 use crate::own_image::OwnImage;
 
 const REGION: &str = "us-east-1";
+pub(crate) const ZONE: &str = "a";
 
 /// The flags of `create`, which are also the stored settings.
 #[derive(Args, Default, Serialize, Deserialize)]
@@ -44,9 +45,14 @@ pub struct AmazonEc2 {
     #[arg(id = "amazonec2-region", long, env = "AWS_DEFAULT_REGION")]
     #[arg(default_value = REGION, hide_default_value = true, value_name = "REGION")]
     pub(crate) region: String,
-    /// Availability zone
-    #[arg(id = "amazonec2-zone", long, env = "AWS_ZONE", default_value = "a", value_name = "LETTER")]
+    /// Availability zone [default: one that has the instance type]
+    #[arg(id = "amazonec2-zone", long, env = "AWS_ZONE")]
+    #[arg(default_value = ZONE, hide_default_value = true, value_name = "LETTER")]
     pub(crate) zone: String,
+    /// Whether the user named neither a zone nor a subnet, so that `zone` is only the first zone to try.
+    #[arg(skip)]
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) any_zone: bool,
     /// Image [default: the newest Ubuntu 24.04]
     #[arg(id = "amazonec2-ami", long, env = "AWS_AMI", value_name = "ID")]
     pub(crate) ami: Option<String>,

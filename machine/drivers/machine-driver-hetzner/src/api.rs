@@ -82,6 +82,11 @@ impl Object {
         self.other[field].as_array().map_or(&[], Vec::as_slice)
     }
 
+    /// Returns the name of a server's or a volume's location.
+    pub(crate) fn location(&self) -> Option<&str> {
+        self.other["location"]["name"].as_str()
+    }
+
     pub(crate) fn owner(&self) -> Option<Owner> {
         Owner::from_labels(|key| self.labels.get(key).map(String::as_str))
     }
@@ -112,12 +117,21 @@ impl<'a> Api<'a> {
         self.call.retry(|| self.send("GET", path, &Value::Null)?.field(field))
     }
 
-    /// All pages of a collection.
+    /// Lists the objects of a collection that match the filter.
     pub(crate) fn list(&self, collection: &str, filter: (&str, &str)) -> ApiResult<Vec<Object>> {
+        self.pages(collection, &format!("{}&", form(&[filter])))
+    }
+
+    pub(crate) fn list_all(&self, collection: &str) -> ApiResult<Vec<Object>> {
+        self.pages(collection, "")
+    }
+
+    /// Fetches all pages of a collection. `query` is empty or ends in `&`.
+    fn pages(&self, collection: &str, query: &str) -> ApiResult<Vec<Object>> {
         let mut all = Vec::new();
         let mut next = Some(1);
         while let Some(page) = next {
-            let path = format!("/{collection}?{}&per_page=50&page={page}", form(&[filter]));
+            let path = format!("/{collection}?{query}per_page=50&page={page}");
             let (objects, whole): (Vec<Object>, Value) = self.call.retry(|| {
                 let response = self.send("GET", &path, &Value::Null)?;
                 Ok((response.field(collection)?, response.json()?))
@@ -175,7 +189,14 @@ fn error(response: &Response) -> ApiError {
         "locked" | "conflict" | "resource_in_use" => return response.busy(&message),
         "unauthorized" => "check the API token",
         "token_readonly" | "forbidden" => "the token needs read and write permission",
-        "resource_unavailable" | "placement_error" => "try another server type or location",
+        "resource_unavailable" | "placement_error" => return response.not_here(&message, "try again later"),
+        // Hetzner has no code of its own for a type that is retired in a location.
+        "invalid_input" if message.contains("unsupported location") => {
+            return response.not_here(&message, "");
+        }
+        "invalid_input" => "check the flags that begin with `--hetzner-`",
+        "invalid_server_type" => "choose a `--hetzner-server-type` from `hcloud server-type list`",
+        "resource_locked" => "ask Hetzner's support to unlock it",
         "resource_limit_exceeded" => {
             "raise the project's limit, or free resources with `rmachine gc -d hetzner`"
         }

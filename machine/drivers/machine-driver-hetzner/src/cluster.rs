@@ -11,6 +11,7 @@ use crate::Hetzner;
 use crate::api::{Api, Object};
 use crate::create::NewServer;
 use crate::firewall::{Format, first_entries};
+use crate::location::{self, Choice};
 use crate::provider::delete;
 
 pub(crate) const FIREWALL: &str = "firewall";
@@ -23,9 +24,6 @@ pub(crate) const KINDS: [&str; 3] = [FIREWALL, NETWORK, GROUP];
 const RANGE: Ipv4Addr = Ipv4Addr::new(172, 16, 0, 0);
 /// Hetzner's limit on the servers of a placement group.
 const MAX_SPREAD: usize = 10;
-/// The name of the label in which a network records the location of its first server.
-const LOCATION_LABEL: &str = "rmachine-location";
-const DEFAULT_ZONE: &str = "eu-central";
 
 /// Whether the address is in a cluster's network.
 pub(crate) fn contains(address: IpAddr) -> bool {
@@ -38,9 +36,11 @@ pub(crate) fn check(
     api: &Api<'_>,
     machine: &MachineDir,
     cluster: &ClusterNetwork,
+    server: &NewServer<'_>,
 ) -> ApiResult<()> {
     let owner = cluster.owner(machine)?;
-    if api.shared(NETWORK, owner)?.is_none() {
+    let network = api.shared(NETWORK, owner)?;
+    if network.is_none() {
         cluster.check_is_new(machine)?;
     }
     if let Some(firewall) = api.shared(FIREWALL, owner)? {
@@ -56,17 +56,18 @@ pub(crate) fn check(
             cluster.check_rules(&rules, settings.ssh_port)?;
         }
     }
-    location(settings, api, owner).map(drop)
+    location::choose(settings, api, server, network.as_ref()).map(drop)
 }
 
 /// Creates the cluster's missing resources, and adds the cluster's resources to the request for a new server.
+/// Returns the locations to try, and the cluster's network.
 pub(crate) fn prepare(
     settings: &Hetzner,
     api: &Api<'_>,
     cluster: &ClusterNetwork,
     owner: Owner,
     server: &mut NewServer<'_>,
-) -> ApiResult<()> {
+) -> ApiResult<(Choice, Object)> {
     let ensure = |kind: &str, mut body: Value| {
         let name = cluster.name(owner);
         body["name"] = json!(name);
@@ -81,15 +82,12 @@ pub(crate) fn prepare(
         claims::find_or_create(api.call, &what, || api.shared(kind, owner), create)
     };
 
-    let location = location(settings, api, owner)?;
+    let choice = location::choose(settings, api, server, api.shared(NETWORK, owner)?.as_ref())?;
     let range = format!("{RANGE}/16");
-    let subnet =
-        json!({ "type": "cloud", "ip_range": range, "network_zone": location.other["network_zone"] });
-    let network =
-        json!({ "ip_range": range, "subnets": [subnet], "labels": { LOCATION_LABEL: location.name } });
-    let network = ensure(NETWORK, network)?;
+    let subnet = json!({ "type": "cloud", "ip_range": range, "network_zone": choice.zone });
+    let labels = json!({ location::LABEL: choice.names[0] });
+    let network = ensure(NETWORK, json!({ "ip_range": range, "subnets": [subnet], "labels": labels }))?;
     server.networks.push(network.id);
-    server.location = Some(location.name);
 
     let firewall = if let Some(firewall) = api.shared(FIREWALL, owner)? {
         firewall
@@ -117,7 +115,22 @@ pub(crate) fn prepare(
             ));
         }
     }
-    Ok(())
+    Ok((choice, network))
+}
+
+/// Records the location that accepted the cluster's first server, so that later servers try it first. `network` is the
+/// network as it was before that server's creation.
+pub(crate) fn record_location(api: &Api<'_>, network: &Object, location: &str) {
+    let mut labels = network.labels.clone();
+    let earlier = labels.insert(location::LABEL.into(), location.into());
+    if earlier.as_deref() == Some(location) || !network.items("servers").is_empty() {
+        return;
+    }
+    // An update replaces all labels.
+    let update = || api.send("PUT", &format!("/networks/{}", network.id), &json!({ "labels": labels }));
+    if let Err(error) = api.call.retry(update).map_err(DriverError::from) {
+        api.call.warn(format!("the cluster's later servers will not prefer {location}: {error}"));
+    }
 }
 
 /// Warns about our unprotected servers in the cluster's network. A server is unprotected if it has a public address but
@@ -147,35 +160,6 @@ fn public_servers(api: &Api<'_>, network: &Object) -> ApiResult<Vec<Object>> {
         server.public_net.as_ref().is_some_and(|it| it.ipv4.is_some() || it.ipv6_address().is_some())
     });
     Ok(servers)
-}
-
-/// Chooses the server's location, which must be in the zone of the cluster's network. A network spans only one zone,
-/// and Hetzner might choose a location outside it.
-fn location(settings: &Hetzner, api: &Api<'_>, owner: Owner) -> ApiResult<Object> {
-    let network = api.shared(NETWORK, owner)?;
-    let zone = network.as_ref().and_then(|network| network.other["subnets"][0]["network_zone"].as_str());
-    let first = network.as_ref().and_then(|network| network.labels.get(LOCATION_LABEL));
-    let mut locations = api.list("locations", ("sort", "id"))?;
-    let wanted = if let Some(name) = settings.server_location.as_ref().or(first) {
-        locations.retain(|it| it.name == *name || name.parse() == Ok(it.id));
-        format!("`{name}`")
-    } else {
-        let kind = api.named("server_types", &settings.server_type)?;
-        locations.retain(|it| kind.items("prices").iter().any(|price| price["location"] == it.name));
-        format!("with `{}` servers", kind.name)
-    };
-    let best =
-        locations.into_iter().min_by_key(|it| it.other["network_zone"] != zone.unwrap_or(DEFAULT_ZONE));
-    let message = match (best, zone) {
-        (None, _) => format!("Hetzner has no location {wanted}"),
-        (Some(location), Some(zone)) if location.other["network_zone"] != zone => {
-            format!("the cluster's network is in the zone {zone}, and {} is not", location.name)
-        }
-        (Some(location), _) => return Ok(location),
-    };
-    Err(DriverError::check(message)
-        .hint("choose a `--hetzner-server-location` from `hcloud location list`")
-        .into())
 }
 
 /// Deletes the resources of a cluster that has lost its last machine, except those that are used by something else.

@@ -4,24 +4,22 @@ use std::collections::BTreeMap;
 
 use machine_cloud::cleanup::create_once;
 use machine_cloud::{ApiError, ApiResult, Launch, optional, user_data};
-use machine_core::driver::DriverError;
+use machine_core::driver::{DriverError, MachineDir};
 use serde::Serialize;
 use serde_json::{Value, json};
 
 use crate::api::{Action, Api, Object};
 use crate::provider::{KEY, SERVER};
-use crate::{Hetzner, cluster, image};
+use crate::{Hetzner, cluster, image, location};
 
 const MAX_USER_DATA: usize = 32 * 1024;
 
-/// The body of `POST /servers`.
+/// The body of `POST /servers`, without the location.
 #[derive(Serialize)]
 pub(crate) struct NewServer<'a> {
     name: String,
     server_type: &'a str,
     image: String,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) location: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) placement_group: Option<u64>,
     #[serde(skip_serializing_if = "String::is_empty")]
@@ -29,7 +27,7 @@ pub(crate) struct NewServer<'a> {
     ssh_keys: Vec<u64>,
     labels: BTreeMap<String, String>,
     pub(crate) networks: Vec<u64>,
-    volumes: Vec<u64>,
+    pub(crate) volumes: Vec<u64>,
     pub(crate) firewalls: Vec<Value>,
     pub(crate) public_net: Value,
 }
@@ -49,7 +47,6 @@ pub(crate) fn describe<'a>(
         name,
         server_type: &settings.server_type,
         image: image::find(settings, api)?,
-        location: settings.server_location.clone(),
         placement_group: ids("placement_groups", settings.placement_group.as_slice())?.pop(),
         user_data: user_data(text, settings.user_data_file.as_deref(), MAX_USER_DATA)?,
         ssh_keys: settings.existing_key_id.into_iter().collect(),
@@ -77,14 +74,36 @@ pub(crate) fn create(settings: &Hetzner, api: &Api<'_>, launch: &Launch<'_>) -> 
         server.ssh_keys.push(key(settings, api, launch)?.id);
     }
     // The lock is held until the server has taken its place in the placement group.
-    let lock = match &settings.cluster_network {
-        Some(network) => {
-            let (owner, lock) = network.enter(api.call, machine)?;
-            cluster::prepare(settings, api, network, owner, &mut server)?;
-            Some(lock)
+    let (choice, network, lock) = match &settings.cluster_network {
+        Some(cluster) => {
+            let (owner, lock) = cluster.enter(api.call, machine)?;
+            let (choice, network) = cluster::prepare(settings, api, cluster, owner, &mut server)?;
+            (choice, Some(network), Some(lock))
         }
-        None => None,
+        None => (location::choose(settings, api, &server, None)?, None, None),
     };
+    let request = |location: &String| {
+        let actions = create_server(api, machine, &server, location)?;
+        if let Some(network) = &network {
+            cluster::record_location(api, network, location);
+        }
+        Ok(actions)
+    };
+    let what = &format!("a `{}` server", settings.server_type);
+    let actions = api.call.try_locations(what, &choice.names, request, || choice.advice(settings, api))?;
+    drop(lock);
+    actions.iter().try_for_each(|action| api.finish(action))
+}
+
+/// Requests the server in this location, unless it exists in any location, and returns its actions.
+fn create_server(
+    api: &Api<'_>,
+    machine: &MachineDir,
+    server: &NewServer<'_>,
+    location: &str,
+) -> ApiResult<Vec<Action>> {
+    let mut body = json!(server);
+    body["location"] = location.into();
     // Starting the server, attaching networks and applying firewalls are actions of their own, and each may fail.
     let find = || {
         let Some(Object { id, .. }) = api.owned("servers", Some(machine.id))?.pop() else { return Ok(None) };
@@ -93,14 +112,12 @@ pub(crate) fn create(settings: &Hetzner, api: &Api<'_>, launch: &Launch<'_>) -> 
         ))
     };
     let create = || {
-        let response = api.send("POST", "/servers", &json!(server))?;
+        let response = api.send("POST", "/servers", &body)?;
         let mut actions: Vec<Action> = vec![response.field("action")?];
         actions.extend(response.field::<Option<Vec<Action>>>("next_actions")?.into_iter().flatten());
         Ok(actions)
     };
-    let actions = create_once(api.call, machine, SERVER, find, create)?;
-    drop(lock);
-    actions.iter().try_for_each(|action| api.finish(action))
+    create_once(api.call, machine, SERVER, find, create)
 }
 
 /// Finds or uploads the user's ssh key. A project cannot hold the same key twice, so machines share the key. No machine

@@ -7,6 +7,7 @@ mod cluster;
 mod create;
 mod firewall;
 mod image;
+mod location;
 mod provider;
 mod settings;
 mod token;

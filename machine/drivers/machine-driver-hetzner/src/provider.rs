@@ -13,7 +13,7 @@ use uuid::Uuid;
 
 use crate::api::{Api, Object};
 use crate::settings::IMAGE;
-use crate::{Hetzner, cluster, create, image};
+use crate::{Hetzner, cluster, create, image, location};
 
 pub(crate) const SERVER: &str = "server";
 pub(crate) const KEY: &str = "ssh_key";
@@ -36,10 +36,11 @@ impl Provider for Hetzner {
                 .hint(hint)
                 .into());
         }
-        if let Some(network) = &self.cluster_network {
-            cluster::check(self, &api, machine, network)?;
+        let server = create::describe(self, &api, name, None)?;
+        match &self.cluster_network {
+            Some(network) => cluster::check(self, &api, machine, network, &server),
+            None => location::choose(self, &api, &server, None).map(drop),
         }
-        create::describe(self, &api, name, None).map(drop)
     }
 
     fn create(&self, call: &Call<'_>, launch: &Launch<'_>) -> ApiResult<()> {
@@ -81,6 +82,14 @@ impl Provider for Hetzner {
             ssh_user: self.ssh_user.clone(),
             ..Server::default()
         }))
+    }
+
+    fn chosen_location(&self, call: &Call<'_>, machine: &MachineDir) -> ApiResult<Option<(&str, String)>> {
+        if self.server_location.is_some() {
+            return Ok(None);
+        }
+        let server = Api::new(self, call)?.owned("servers", Some(machine.id))?.pop();
+        Ok(server.as_ref().and_then(Object::location).map(|name| ("ServerLocation", name.to_owned())))
     }
 
     fn power(&self, call: &Call<'_>, _machine: &MachineDir, server: &Server, power: Power) -> ApiResult<()> {
@@ -133,6 +142,7 @@ impl Cloud for Hetzner {
         for id in [&mut self.existing_key_id, &mut self.image_id] {
             id.take_if(|id| *id == 0);
         }
+        self.server_location.take_if(|name| name.is_empty());
         if self.image.is_empty() {
             self.image = IMAGE.into();
         }

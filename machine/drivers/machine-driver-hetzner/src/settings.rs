@@ -33,7 +33,7 @@ pub struct Hetzner {
     #[arg(id = "hetzner-server-type", long, env = "HETZNER_TYPE")]
     #[arg(default_value = "cx23", value_name = "TYPE")]
     pub(crate) server_type: String,
-    /// Location, such as fsn1
+    /// Location, such as fsn1 [default: one that has the type in stock]
     #[arg(id = "hetzner-server-location", long, env = "HETZNER_LOCATION", value_name = "NAME")]
     pub(crate) server_location: Option<String>,
     /// Log in with this SSH key from the project instead of a new key

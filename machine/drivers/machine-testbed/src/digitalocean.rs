@@ -9,7 +9,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
 
-use crate::{Host, Request, Response, SECRET, Service};
+use crate::{Habits, Host, Request, Response, SECRET, Service};
 
 /// The mock's internal status for a new droplet that the API does not show yet.
 const INVISIBLE: &str = "invisible";
@@ -35,6 +35,8 @@ pub struct DigitalOceanMock {
     pub firewalls: Vec<Value>,
     /// The VPCs.
     pub vpcs: Vec<Value>,
+    /// The habits of the real provider that the mock shows.
+    pub habits: Habits,
     droplets: BTreeMap<u64, Droplet>,
     keys: BTreeMap<u64, Value>,
     last_id: u64,
@@ -122,6 +124,7 @@ impl DigitalOceanMock {
             ("DELETE", ["account", "keys", key]) => {
                 self.keys.remove(&self.key_id(key)?).map(|_| no_content())?
             }
+            ("GET", ["sizes"]) => page(request, "sizes", sizes().iter()),
             ("GET", ["images"]) => page(request, "images", self.images.values()),
             ("POST", ["images"]) => {
                 let image = self.new_object(body, "NEW");
@@ -161,6 +164,9 @@ impl DigitalOceanMock {
 
     /// Creates a droplet. In the region `stuck` it never runs, and in `offline` it gets no address.
     fn create(&mut self, body: Value) -> Option<Response> {
+        if let Some(refusal) = self.habits.refusal(body["region"].as_str()?) {
+            return Some(error(refusal.status, refusal.message));
+        }
         if let Some(id) = body.get("vpc_uuid") {
             self.vpcs.iter_mut().find(|vpc| vpc["id"] == *id && vpc["region"] == body["region"])?["was_used"] =
                 true.into();
@@ -208,6 +214,18 @@ impl Droplet {
         let status = if self.locked > 0 { "in-progress" } else { "completed" };
         Response::ok(json!({ "action": { "id": 1, "status": status } }))
     }
+}
+
+fn sizes() -> [Value; 4] {
+    [
+        ("s-1vcpu-512mb-10gb", 512, 4.0, &["nyc3"][..]),
+        ("s-1vcpu-1gb", 1024, 6.0, &["ams3", "fra1", "nyc3"]),
+        ("s-1vcpu-1gb-amd", 1024, 7.0, &["ams3"]),
+        ("s-1vcpu-2gb", 2048, 12.0, &["ams3", "nyc3"]),
+    ]
+    .map(|(slug, memory, price, regions)| {
+        json!({ "slug": slug, "memory": memory, "vcpus": 1, "price_monthly": price, "regions": regions, "available": true })
+    })
 }
 
 fn advance_import(image: &mut Value) -> Response {

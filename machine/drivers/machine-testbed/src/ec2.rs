@@ -3,6 +3,7 @@
 //! new public address at each start.
 
 mod images;
+mod subnets;
 
 use std::collections::BTreeMap;
 
@@ -10,8 +11,9 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use ring::hmac;
 
+use crate::habits::{Behaviour, Refusal};
 use crate::mock::sha256;
-use crate::{Host, Request, Response, SECRET, Service};
+use crate::{Habits, Host, Request, Response, SECRET, Service};
 
 const INSTANCE: &str = "instance";
 const KEY: &str = "key-pair";
@@ -50,6 +52,10 @@ pub struct Ec2Mock {
     pub loses_a_block: bool,
     /// Whether `DescribeSnapshots` is denied, as under a policy that lacks it.
     pub hides_snapshots: bool,
+    /// The habits of the real provider that the mock shows.
+    pub habits: Habits,
+    /// The subnet of each refused request, by its client token.
+    refused_tokens: BTreeMap<String, String>,
     /// Whether `DescribeInstanceTypes` is denied, as under a policy that lacks it.
     hides_types: bool,
     objects: Vec<Object>,
@@ -103,16 +109,20 @@ impl Service for Ec2Mock {
         }
         let root = format!("{}Response", request.field("Action"));
         let namespace = "http://ec2.amazonaws.com/doc/2016-11-15/";
-        match verify(request, "ec2").ok_or("AuthFailure").and_then(|()| self.act(request)) {
+        let is_signed = verify(request, "ec2").ok_or("AuthFailure");
+        if is_signed.is_ok()
+            && request.field("Action") == "RunInstances"
+            && let Some(refusal) = self.refusal(request)
+        {
+            return error(refusal);
+        }
+        match is_signed.and_then(|()| self.act(request)) {
             Ok(xml) => Response::ok(format!(
                 "<?xml version=\"1.0\"?>\n<{root} xmlns=\"{namespace}\">\n  {xml}\n</{root}>"
             )),
             Err(code) => {
-                let status = if code.starts_with("Insufficient") { "500 Error" } else { "400 Error" };
-                Response {
-                    status: status.into(),
-                    body: xml("Response/Errors/Error", &(xml("Code", code) + &xml("Message", "rejected"))),
-                }
+                let status = if code.starts_with("Insufficient") { 500 } else { 400 };
+                error(Refusal { status, code, message: "rejected" })
             }
         }
     }
@@ -145,10 +155,7 @@ impl Ec2Mock {
     fn act(&mut self, request: &Request) -> Outcome {
         let field = |name| request.field(name);
         match field("Action") {
-            "DescribeSubnets" if field("Filter.1.Value.1") != "us-east-1a" => Ok("<subnetSet/>".into()),
-            "DescribeSubnets" => {
-                Ok(xml("subnetSet/item", &(xml("subnetId", "subnet-1") + &xml("vpcId", "vpc-1"))))
-            }
+            "DescribeSubnets" => Ok(self.describe_subnets(request)),
             "DescribeImages" if field("Owner.1") == "self" => {
                 Ok(self.describe(request, IMAGE, "imagesSet", "item"))
             }
@@ -226,11 +233,29 @@ impl Ec2Mock {
         }
     }
 
+    /// Returns the refusal of a `RunInstances`, if one of the mock's habits has one.
+    fn refusal(&mut self, request: &Request) -> Option<Refusal> {
+        // A request is not counted while it would fail because its new key or group is still unknown.
+        self.find(GROUP, "groupId", request.field("NetworkInterface.1.SecurityGroupId.1"))?;
+        self.find(KEY, "keyName", request.field("KeyName"))?;
+        let token = request.field("ClientToken");
+        let subnet = request.field("NetworkInterface.1.SubnetId");
+        let is_reused = self.refused_tokens.get(token).is_some_and(|earlier| earlier != subnet);
+        if is_reused && self.habits.has(Behaviour::RemembersRefusedTokens) {
+            return Some(Refusal { status: 400, code: "IdempotentParameterMismatch", message: "rejected" });
+        }
+        let refusal = self.habits.refusal(subnets::zone_of(subnet)?)?;
+        self.refused_tokens.insert(token.into(), subnet.into());
+        Some(refusal)
+    }
+
     /// Launches an instance. The instance type `none.large` has no capacity.
     fn launch(&mut self, request: &Request) -> Outcome {
         if request.field("InstanceType") == "none.large" {
             return Err("InsufficientInstanceCapacity");
         }
+        let zone = subnets::zone_of(request.field("NetworkInterface.1.SubnetId"))
+            .ok_or("InvalidSubnetID.NotFound")?;
         let group = request.field("NetworkInterface.1.SecurityGroupId.1");
         self.find(GROUP, "groupId", group).ok_or("InvalidGroup.NotFound")?;
         let key = self
@@ -253,6 +278,7 @@ impl Ec2Mock {
             ("instanceId", id),
             ("groupId", group.into()),
             ("vpcId", "vpc-1".into()),
+            ("placement/availabilityZone", zone.into()),
             ("privateIpAddress", "172.31.0.5".into()),
         ]);
         instance.public_key = key;
@@ -301,9 +327,7 @@ impl Ec2Mock {
     }
 
     fn describe(&mut self, request: &Request, kind: &str, set: &str, item: &str) -> String {
-        let part = |index: u32, part| request.fields.get(&format!("Filter.{index}.{part}"));
-        let filters: Vec<_> =
-            (1..).map_while(|index| part(index, "Name").zip(part(index, "Value.1"))).collect();
+        let filters = request.filters();
         let found = self
             .visible()
             .filter(|it| it.kind == kind && filters.iter().all(|(name, value)| it.matches(name, value)));
@@ -374,6 +398,11 @@ impl Object {
         parts.extend(self.host.as_ref().map(|host| xml("ipAddress", &host.address.to_string())));
         parts.join("\n")
     }
+}
+
+fn error(Refusal { status, code, message }: Refusal) -> Response {
+    let body = xml("Response/Errors/Error", &(xml("Code", code) + &xml("Message", message)));
+    Response { status: format!("{status} Error"), body }
 }
 
 /// Nests `contents` in the elements of `path`.

@@ -1,13 +1,15 @@
 //! A mock of Hetzner Cloud, with unique names and pagination. A server is locked during an action, and a new server is
 //! briefly `off`. A shutdown succeeds before the server is off. An action can fail even though the HTTP status is 200.
 
+mod catalogue;
 mod cluster;
 
 use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 
-use crate::{Host, Request, Response, SECRET, Service};
+use crate::habits::{Behaviour, Refusal};
+use crate::{Habits, Host, Request, Response, SECRET, Service};
 
 /// The page size, which is small so that clients must follow pages.
 const PAGE: usize = 2;
@@ -30,6 +32,8 @@ pub struct HetznerMock {
     pub ignores_shutdown: bool,
     /// The number of further requests to reject for exceeding the hourly rate limit.
     pub over_limit: u32,
+    /// The habits of the real provider that the mock shows.
+    pub habits: Habits,
     servers: BTreeMap<u64, Server>,
     keys: BTreeMap<u64, Value>,
     /// Firewalls, networks and placement groups, each with its kind.
@@ -82,6 +86,12 @@ impl Service for HetznerMock {
                 let architecture = if id == ARM_IMAGE { "arm" } else { "x86" };
                 Response::ok(json!({ "image": { "id": id, "name": null, "architecture": architecture } }))
             }
+            ("GET", [collection @ ("networks" | "volumes"), _]) => {
+                match users_own(collection).into_iter().find(|object| object["id"] == id) {
+                    Some(object) => Response::ok(json!({ collection.trim_end_matches('s'): object })),
+                    None => error(404, "not_found"),
+                }
+            }
             ("GET", ["actions", _]) => self.action(id),
             ("GET", ["servers", _, "actions"]) => {
                 Response::ok(json!({ "actions": [self.describe(id), self.describe(id + APPLY_FIREWALL)] }))
@@ -129,15 +139,12 @@ impl HetznerMock {
         let mut all: Vec<Value> = match collection {
             "servers" => self.servers.values().map(|server| server.object.clone()).collect(),
             "ssh_keys" => self.keys.values().cloned().collect(),
-            "networks" => vec![json!({ "id": 7, "name": "internal" })],
             "images" if request.field("architecture") == "arm" => {
                 vec![json!({ "id": ARM_IMAGE, "name": "ubuntu-24.04" })]
             }
-            "server_types" => [("cx23", "x86"), ("cax11", "arm")]
-                .map(|(name, it)| json!({ "id": 1, "name": name, "architecture": it, "prices": cluster::prices() }))
-                .into(),
-            "locations" => cluster::locations(),
-            _ => Vec::new(),
+            "server_types" => catalogue::server_types(self.habits.has(Behaviour::HidesStock)),
+            "locations" => catalogue::locations(),
+            _ => users_own(collection),
         };
         all.extend(self.list_shared(collection));
         let selector = request.field("label_selector");
@@ -152,7 +159,6 @@ impl HetznerMock {
         Response::ok(json!({ collection: objects, "meta": { "pagination": { "next_page": next } } }))
     }
 
-    /// Creates a server. The location `full` has no capacity, and at `broken` the action fails.
     fn create(&mut self, body: Value) -> Response {
         if self.servers.values().any(|server| server.object["name"] == body["name"]) {
             return error(409, "uniqueness_error");
@@ -160,8 +166,10 @@ impl HetznerMock {
         if let Some(code) = self.misfit(&body) {
             return error(422, code);
         }
-        if body["location"] == "full" {
-            return error(412, "resource_unavailable");
+        if let Some(Refusal { status, code, message }) =
+            self.habits.refusal(body["location"].as_str().unwrap_or_default())
+        {
+            return error_with_message(status, code, message);
         }
         let Some(key) = body["ssh_keys"][0].as_u64().and_then(|id| self.keys.get(&id)) else {
             return error(422, "invalid_input");
@@ -172,6 +180,7 @@ impl HetznerMock {
         let mut object = self.with_id(body);
         let ipv4 = (object["public_net"]["enable_ipv4"] == true).then(|| json!({ "ip": host.address }));
         object["public_net"] = json!({ "ipv4": ipv4, "ipv6": { "ip": "2001:db8::/64" } });
+        object["location"] = json!({ "name": object["location"] });
         object["private_net"] = cluster::private_addresses(&object);
         let upcoming = vec!["running", "starting", "off", "off", "off", "off", "initializing"];
         if let Some(start) = &mut self.start_guest {
@@ -206,7 +215,8 @@ impl HetznerMock {
     fn describe(&self, id: u64) -> Value {
         let command = if id > APPLY_FIREWALL { "apply_firewall" } else { "change_server" };
         let has_failed = |server: &Value| {
-            server["location"] == "broken" || id > APPLY_FIREWALL && server["firewalls"][0]["firewall"] == 13
+            self.habits.has(Behaviour::FailsAnAction)
+                || id > APPLY_FIREWALL && server["firewalls"][0]["firewall"] == 13
         };
         let (status, error) = match self.servers.get(&(id % APPLY_FIREWALL)) {
             Some(server) if !server.upcoming.is_empty() => ("running", Value::Null),
@@ -219,9 +229,23 @@ impl HetznerMock {
     }
 }
 
+/// Returns the networks or the volumes that the user has created.
+fn users_own(collection: &str) -> Vec<Value> {
+    let network = |id, name, zone| json!({ "id": id, "name": name, "subnets": [{ "network_zone": zone }] });
+    match collection {
+        "networks" => vec![network(7, "internal", "eu-central"), network(8, "america", "us-east")],
+        "volumes" => vec![json!({ "id": 9, "name": "data", "location": { "name": "hel1" } })],
+        _ => Vec::new(),
+    }
+}
+
 fn error(status: u16, code: &str) -> Response {
+    error_with_message(status, code, &code.replace('_', " "))
+}
+
+fn error_with_message(status: u16, code: &str, message: &str) -> Response {
     Response {
         status: format!("{status} Error"),
-        body: json!({ "error": { "code": code, "message": code.replace('_', " ") } }).to_string(),
+        body: json!({ "error": { "code": code, "message": message } }).to_string(),
     }
 }

@@ -5,6 +5,7 @@
 mod digitalocean;
 mod ec2;
 mod fixture;
+mod habits;
 mod hetzner;
 mod host;
 mod mock;
@@ -16,6 +17,7 @@ mod sftp;
 pub use digitalocean::DigitalOceanMock;
 pub use ec2::Ec2Mock;
 pub use fixture::{Fixture, QUICK};
+pub use habits::{HABITS, Habit, Habits};
 pub use hetzner::HetznerMock;
 pub use host::Host;
 pub use mock::{Fault, Mock, Request, Response, Service, World};

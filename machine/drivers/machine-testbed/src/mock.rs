@@ -237,6 +237,12 @@ impl Request {
         self.fields.get(name).map_or("", String::as_str)
     }
 
+    /// Returns the name and the first value of each of EC2's filters.
+    pub(crate) fn filters(&self) -> Vec<(&String, &String)> {
+        let part = |index: u32, part| self.fields.get(&format!("Filter.{index}.{part}"));
+        (1..).map_while(|index| part(index, "Name").zip(part(index, "Value.1"))).collect()
+    }
+
     pub(crate) fn header(&self, name: &str) -> &str {
         self.headers.get(name).map_or("", String::as_str)
     }

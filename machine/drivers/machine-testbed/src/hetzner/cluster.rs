@@ -3,12 +3,10 @@
 
 use serde_json::{Value, json};
 
-use super::{HetznerMock, error};
+use super::{HetznerMock, catalogue, error};
 use crate::Response;
 
 const KINDS: [&str; 3] = ["firewall", "network", "placement_group"];
-const LOCATIONS: [(&str, &str); 4] =
-    [("ash", "us-east"), ("fsn1", "eu-central"), ("nbg1", "eu-central"), ("full", "eu-central")];
 /// The first id of a shared resource, chosen to avoid the ids of servers and of the user's network and firewall.
 const FIRST_ID: u64 = 500;
 
@@ -70,6 +68,10 @@ impl HetznerMock {
                 self.shared.get_mut(&id)?.1["rules"] = json!(rules);
                 Response::ok(json!({ "actions": [self.describe(id)] }))
             }
+            ("PUT", [_]) => {
+                self.shared.get_mut(&id)?.1["labels"] = body["labels"].clone();
+                Response::ok(json!({ kind: self.with_users(id) }))
+            }
             ("GET", [_]) => Response::ok(json!({ kind: self.with_users(id)? })),
             ("DELETE", [_]) if kind == "firewall" && !self.users(id).is_empty() => {
                 error(422, "resource_in_use")
@@ -84,7 +86,7 @@ impl HetznerMock {
 
     /// Checks a new server against the resources that it refers to. Returns an error code if they are incompatible.
     pub(super) fn misfit(&self, server: &Value) -> Option<&'static str> {
-        let zone = LOCATIONS.iter().find(|(name, _)| server["location"] == *name).unwrap_or(&LOCATIONS[0]).1;
+        let zone = catalogue::zone_of(&server["location"]);
         let is_private = server["public_net"] == json!({ "enable_ipv4": false, "enable_ipv6": false });
         references(server).filter(|id| *id >= FIRST_ID).find_map(|id| match self.shared.get(&id) {
             None => Some("invalid_input"),
@@ -114,18 +116,6 @@ impl HetznerMock {
         }
         Some(object)
     }
-}
-
-pub(super) fn locations() -> Vec<Value> {
-    (1..)
-        .zip(LOCATIONS)
-        .map(|(id, (name, zone))| json!({ "id": id, "name": name, "network_zone": zone }))
-        .collect()
-}
-
-/// Returns the prices of a server type. No type is offered in fsn1.
-pub(super) fn prices() -> Value {
-    json!([{ "location": "ash" }, { "location": "nbg1" }])
 }
 
 pub(super) fn private_addresses(server: &Value) -> Value {

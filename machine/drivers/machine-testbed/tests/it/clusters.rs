@@ -120,7 +120,9 @@ fn ten_managers_are_spread_within_one_zone() {
     let spread: Vec<bool> = servers.iter().map(|server| server["placement_group"].is_u64()).collect();
     assert_eq!(spread, [vec![false], vec![true; 10], vec![false]].concat());
     assert!(
-        servers[1..].iter().all(|server| server["location"] == "nbg1" && server["firewalls"][0].is_object())
+        servers[1..]
+            .iter()
+            .all(|server| server["location"]["name"] == "fsn1" && server["firewalls"][0].is_object())
     );
 
     let far = worker.beside("far");
@@ -170,7 +172,7 @@ fn a_deny_rule_is_reported_and_never_changed() {
     for list in ["inbound_rules", "outbound_rules"] {
         assert_eq!(mock.world().service.firewalls[1][list].as_array().unwrap()[..2], denials);
     }
-    let warnings = observer.text.into_inner().unwrap();
+    let warnings = observer.text();
     assert_eq!(warnings.matches("stays closed").count(), 2, "{warnings}");
     assert!(warnings.contains("443/tcp stays closed to 203.0.113.0/24"), "{warnings}");
     assert!(warnings.contains("400-500/tcp stays closed to 198.51.100.7/32"), "{warnings}");
@@ -243,8 +245,14 @@ fn a_leftover_is_not_the_last_machine_of_a_living_cluster() {
 }
 
 #[derive(Default)]
-struct Warnings {
+pub(crate) struct Warnings {
     text: Mutex<String>,
+}
+
+impl Warnings {
+    pub(crate) fn text(self) -> String {
+        self.text.into_inner().unwrap()
+    }
 }
 
 impl Observer for Warnings {
@@ -263,7 +271,7 @@ fn a_server_without_the_firewall_is_reported() {
     let warnings = || {
         let observer = Warnings::default();
         driver.firewall_rules(&Session { observer: &observer, ..fixture.session() }).unwrap();
-        observer.text.into_inner().unwrap()
+        observer.text()
     };
     assert_eq!(warnings(), "");
     mock.world().service.detach_firewalls();

@@ -3,6 +3,7 @@
 mod clusters;
 mod droplets;
 mod faults;
+mod habits;
 mod images;
 mod providers;
 mod shared_faults;

@@ -40,7 +40,7 @@ fn final_errors_are_explained_and_leave_nothing() {
     let ec2 = [
         ("secret-key=wrong", "clock"),
         ("zone=z", "no default subnet in us-east-1z"),
-        ("instance-type=none.large", "another zone"),
+        ("instance-type=none.large", "another `--amazonec2-instance-type`"),
         ("instance-type=t3.tiny", "no instance type `t3.tiny`"),
         ("instance-type=mac2.metal", "do not run Linux"),
         ("instance-type=future.large", "no `hostbox` for arm64"),
@@ -61,9 +61,8 @@ fn final_errors_are_explained_and_leave_nothing() {
         ("image-id=1000", "no image 1000"),
         ("existing-key-id=5", "requires --hetzner-existing-key-path"),
         ("networks=other", "no network `other`"),
-        ("server-location=full", "another server type or location"),
+        ("server-location=fsn9", "no location `fsn9`"),
         ("firewalls=13", "apply_firewall: Action failed"),
-        ("server-location=broken", "Action failed"),
     ];
     assert_rejected::<Hetzner>(&Mock::<HetznerMock>::start(), &hetzner);
     let proxmox = [
