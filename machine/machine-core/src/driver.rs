@@ -176,7 +176,8 @@ pub trait Driver: Send {
         None
     }
 
-    /// Returns the rules of the firewall of [`Self::cluster_network`].
+    /// Returns the rules of the firewall of [`Self::cluster_network`], or else of the machine's own firewall if the
+    /// driver [manages](Self::manages_firewall) one.
     fn firewall_rules(&self, _session: &Session<'_>) -> Result<Rules, DriverError> {
         Err(DriverError::unsupported(self.name(), "firewall for a cluster"))
     }

@@ -6,6 +6,7 @@
 use std::collections::BTreeSet;
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::ops::RangeInclusive;
 use std::str::FromStr;
 
 use ipnet::IpNet;
@@ -37,6 +38,12 @@ impl Ports {
     #[must_use]
     pub fn protocol(self) -> Protocol {
         self.protocol
+    }
+
+    /// Returns the port numbers.
+    #[must_use]
+    pub fn numbers(self) -> RangeInclusive<u16> {
+        self.first..=self.last
     }
 
     /// Formats the port numbers without the protocol, as `80` or `8000-8100`.

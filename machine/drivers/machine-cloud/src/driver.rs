@@ -198,6 +198,11 @@ impl ServerDriver {
         Some(connection.lines().last()?.split(' ').next()?.parse::<IpAddr>().ok()?.to_canonical())
     }
 
+    /// Whether the provider manages a firewall for this machine alone, instead of one for its cluster.
+    fn has_own_firewall(&self) -> bool {
+        self.provider.manages_firewall() && self.cluster_network().is_none()
+    }
+
     fn firewall<'a>(&'a self, session: &Session<'a>) -> Result<ClusterFirewall<'a>, DriverError> {
         let missing = || DriverError::unsupported(self.name, "firewall for this machine's cluster");
         let (network, provider) = self.provider.cluster_network().ok_or_else(missing)?;
@@ -398,6 +403,9 @@ impl Driver for ServerDriver {
     }
 
     fn firewall_rules(&self, session: &Session<'_>) -> Result<Rules, DriverError> {
+        if self.has_own_firewall() {
+            return Ok(self.provider.firewall_rules(&Call::of(session, self.timing), session.place)?);
+        }
         let mut firewall = self.firewall(session)?;
         // A status should not wait for minutes.
         firewall.call.timing.call = self.timing.request;
@@ -405,6 +413,10 @@ impl Driver for ServerDriver {
     }
 
     fn change_firewall(&self, session: &Session<'_>, add: &Rules, remove: &Rules) -> Result<(), DriverError> {
+        if self.has_own_firewall() {
+            let call = Call::of(session, self.timing);
+            return Ok(self.provider.change_firewall(&call, session.place, add, remove)?);
+        }
         Ok(self.firewall(session)?.change(add, remove)?)
     }
 

@@ -2,13 +2,14 @@
 
 use std::net::IpAddr;
 
-use machine_core::driver::MachineDir;
+use machine_core::driver::{DriverError, ErrorKind, MachineDir};
+use machine_core::firewall::Rules;
 use machine_core::ports::{ENGINE_PORT, SSH_PORT};
 use machine_driver::Arch;
 use machine_types::State;
 use serde::{Deserialize, Serialize};
 
-use crate::{ApiResult, Call, ClusterNetwork, Firewall, Owner};
+use crate::{ApiError, ApiResult, Call, ClusterNetwork, Firewall, Owner};
 
 /// Creates and controls the server of one machine. Waiting, ssh and the engine are [`crate::ServerDriver`]'s job.
 pub trait Provider: Send {
@@ -71,6 +72,23 @@ pub trait Provider: Send {
         Ok(())
     }
 
+    /// Returns the rules of the machine's own firewall, without those for members and workstations. It is called only if
+    /// [`Self::manages_firewall`] is true.
+    fn firewall_rules(&self, _call: &Call<'_>, _machine: &MachineDir) -> ApiResult<Rules> {
+        Err(no_rules())
+    }
+
+    /// Adds and removes rules of the machine's own firewall. Machines that join its cluster later get the same rules.
+    fn change_firewall(
+        &self,
+        _call: &Call<'_>,
+        _machine: &MachineDir,
+        _add: &Rules,
+        _remove: &Rules,
+    ) -> ApiResult<()> {
+        Err(no_rules())
+    }
+
     /// Returns the network of the machine's cluster and the interface to its firewall. If a provider returns them, they
     /// are used instead of [`Self::set_cluster_peers`].
     fn cluster_network(&self) -> Option<(&ClusterNetwork, &dyn Firewall)> {
@@ -95,6 +113,10 @@ pub trait Provider: Send {
 
     /// Removes every resource that `create` created, even if `create` failed or was killed.
     fn remove(&self, call: &Call<'_>, machine: &MachineDir) -> ApiResult<()>;
+}
+
+fn no_rules() -> ApiError {
+    DriverError::new(ErrorKind::Unsupported, "the driver cannot list or change a firewall's rules").into()
 }
 
 /// The operating system of a server.

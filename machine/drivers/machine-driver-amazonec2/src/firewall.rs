@@ -13,17 +13,17 @@ use machine_core::ports::ENGINE_PORT;
 use machine_driver::flags::invalid;
 use serde::Deserialize;
 
-use crate::AmazonEc2;
 use crate::api::{Api, Query, Tags};
 use crate::provider::{GROUP, Instance};
 use crate::rules::{self, Rule};
+use crate::{AmazonEc2, ports};
 
 /// The description of the groups that rmachine creates, shared groups included.
 const DESCRIPTION: &str = "rmachine";
 /// The prefix of a group's id. EC2 refuses group names with this prefix.
 const ID_PREFIX: &str = "sg-";
 const AUTHORIZE: &str = "AuthorizeSecurityGroupIngress";
-const REVOKE: &str = "RevokeSecurityGroupIngress";
+pub(crate) const REVOKE: &str = "RevokeSecurityGroupIngress";
 
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
@@ -43,21 +43,23 @@ struct Permission {
     from_port: String,
     to_port: String,
     ip_ranges: Vec<IpRange>,
+    ipv6_ranges: Vec<IpRange>,
 }
 
 #[derive(Clone, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 struct IpRange {
+    #[serde(alias = "cidrIpv6")]
     cidr_ip: String,
     description: String,
 }
 
 impl Group {
-    fn rules(&self) -> Vec<Rule> {
+    pub(crate) fn rules(&self) -> Vec<Rule> {
         let mut rules = Vec::new();
-        for Permission { ip_protocol, from_port, to_port, ip_ranges } in &self.ip_permissions {
-            let other = ip_ranges.is_empty().then(IpRange::default);
-            rules.extend(ip_ranges.iter().cloned().chain(other).map(|range| Rule {
+        for Permission { ip_protocol, from_port, to_port, ip_ranges, ipv6_ranges } in &self.ip_permissions {
+            let other = (ip_ranges.is_empty() && ipv6_ranges.is_empty()).then(IpRange::default);
+            rules.extend(ip_ranges.iter().chain(ipv6_ranges).cloned().chain(other).map(|range| Rule {
                 protocol: ip_protocol.clone(),
                 ports: from_port.parse().unwrap_or(0)..=to_port.parse().unwrap_or(0),
                 source: range.cidr_ip,
@@ -70,6 +72,15 @@ impl Group {
 
 pub(crate) fn groups(api: &Api<'_>, filter: impl FnOnce(Query) -> Query) -> ApiResult<Vec<Group>> {
     api.list(&filter(Query::new("DescribeSecurityGroups")), "securityGroupInfo")
+}
+
+/// Returns the groups of an instance.
+pub(crate) fn attached(api: &Api<'_>, instance: &Instance) -> ApiResult<Vec<Group>> {
+    let mut attached = Vec::new();
+    for id in instance.group_ids() {
+        attached.extend(groups(api, |query| query.filter("group-id", id))?);
+    }
+    Ok(attached)
 }
 
 /// Returns the rules for the ports that every machine needs, and for `--amazonec2-open-port`.
@@ -116,10 +127,7 @@ pub(crate) fn prepare(api: &Api<'_>, machine: &MachineDir, vpc: &str) -> ApiResu
 
 /// Opens ports of a running instance to the internet.
 pub(crate) fn open(api: &Api<'_>, machine: &MachineDir, instance: &Instance, ports: &[u16]) -> ApiResult<()> {
-    let mut attached = Vec::new();
-    for id in instance.group_ids() {
-        attached.extend(groups(api, |query| query.filter("group-id", id))?);
-    }
+    let attached = attached(api, instance)?;
     let missing = uncovered(&attached, ports.iter().map(|port| Rule::public("tcp", *port)).collect());
     if missing.is_empty() || api.settings.security_group_readonly {
         return Ok(());
@@ -139,7 +147,10 @@ pub(crate) fn set_cluster_peers(
         let Some(own) = groups(api, |query| query.owned_by(Some(machine.id)))?.pop() else { return Ok(()) };
         own.group_id
     } else {
-        attach_own_group(api, machine, instance)?
+        let own = attach_own_group(api, machine, instance)?;
+        // This comes first, because the members' rules mark a group as complete.
+        ports::inherit(api, instance, &own, members)?;
+        own
     };
     let mut wanted = rules::of_cluster(members, workstation);
     let asked_for = public_rules(api.settings)?;
@@ -218,7 +229,11 @@ fn own_group(api: &Api<'_>, machine: &MachineDir, vpc: &str) -> ApiResult<String
     .group_id)
 }
 
-fn attach_own_group(api: &Api<'_>, machine: &MachineDir, instance: &Instance) -> ApiResult<String> {
+pub(crate) fn attach_own_group(
+    api: &Api<'_>,
+    machine: &MachineDir,
+    instance: &Instance,
+) -> ApiResult<String> {
     let own = own_group(api, machine, &instance.vpc_id)?;
     let mut ids = instance.group_ids();
     if ids.insert(&own) {
@@ -230,7 +245,7 @@ fn attach_own_group(api: &Api<'_>, machine: &MachineDir, instance: &Instance) ->
     Ok(own)
 }
 
-fn authorize(api: &Api<'_>, group: &str, rules: &[Rule]) -> ApiResult<()> {
+pub(crate) fn authorize(api: &Api<'_>, group: &str, rules: &[Rule]) -> ApiResult<()> {
     if rules.is_empty() {
         return Ok(());
     }
@@ -239,9 +254,9 @@ fn authorize(api: &Api<'_>, group: &str, rules: &[Rule]) -> ApiResult<()> {
     })
 }
 
-/// Adds or revokes the rules that `select` chooses. Each attempt reads the group again, because EC2 rejects a whole
+/// Applies `action` to the rules that `select` chooses. Each attempt reads the group again, because EC2 rejects a whole
 /// request if it adds an existing rule or revokes a missing rule.
-fn change(
+pub(crate) fn change(
     api: &Api<'_>,
     action: &'static str,
     id: &str,
@@ -252,13 +267,15 @@ fn change(
         let rules = select(&group.rules());
         let mut query = Query::new(action).with("GroupId", id);
         for (number, rule) in (1..).zip(&rules) {
-            let name = |field| format!("IpPermissions.{number}.{field}");
+            let name = |field: &str| format!("IpPermissions.{number}.{field}");
+            let (list, cidr) =
+                if rule.source.contains(':') { ("Ipv6Ranges", "CidrIpv6") } else { ("IpRanges", "CidrIp") };
             query = query
                 .with(&name("IpProtocol"), &rule.protocol)
                 .with(&name("FromPort"), rule.ports.start())
                 .with(&name("ToPort"), rule.ports.end())
-                .with(&name("IpRanges.1.CidrIp"), &rule.source)
-                .with(&name("IpRanges.1.Description"), &rule.description);
+                .with(&name(&format!("{list}.1.{cidr}")), &rule.source)
+                .with(&name(&format!("{list}.1.Description")), &rule.description);
         }
         let sent = match (rules.is_empty(), action) {
             (true, _) => return Ok(()),

@@ -11,6 +11,7 @@ mod image;
 mod launch;
 mod network;
 mod own_image;
+mod ports;
 mod provider;
 mod rules;
 mod settings;

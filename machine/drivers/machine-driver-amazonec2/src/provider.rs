@@ -10,6 +10,7 @@ use machine_cloud::{
     ApiResult, Call, Cloud, Launch, Power, Provider, Server, System, binary_user_data, cleanup, optional,
 };
 use machine_core::driver::{DriverError, MachineDir};
+use machine_core::firewall::Rules;
 use machine_driver::flags::invalid;
 use machine_driver::{Arch, CreateRequest, DriverInfo, Resource, Scope, Sizing};
 use machine_types::State;
@@ -21,7 +22,7 @@ use crate::api::{Api, Query, Tags};
 use crate::firewall::{self, Group};
 use crate::own_image::{self, OwnImage};
 use crate::settings::ZONE;
-use crate::{AmazonEc2, image, launch, network};
+use crate::{AmazonEc2, image, launch, network, ports};
 
 pub(crate) const INSTANCE: &str = "instance";
 pub(crate) const KEY_PAIR: &str = "key-pair";
@@ -44,8 +45,8 @@ pub(crate) struct Instance {
     instance_state: InstanceState,
     #[serde(default)]
     placement: Value,
-    ip_address: Option<IpAddr>,
-    private_ip_address: Option<IpAddr>,
+    pub(crate) ip_address: Option<IpAddr>,
+    pub(crate) private_ip_address: Option<IpAddr>,
     #[serde(default)]
     group_set: Vec<Group>,
     #[serde(default)]
@@ -100,6 +101,15 @@ fn query_of(settings: &AmazonEc2, machine: &MachineDir) -> Query {
 
 fn instance_of(api: &Api<'_>, machine: &MachineDir) -> ApiResult<Option<Instance>> {
     Ok(instances(api, query_of(api.settings, machine))?.pop())
+}
+
+fn existing_instance(api: &Api<'_>, machine: &MachineDir) -> ApiResult<Instance> {
+    let name = &machine.name;
+    instance_of(api, machine)?.ok_or_else(|| {
+        let hint =
+            format!("check that the credentials are those of its account, or run `rmachine rm {name}`");
+        DriverError::failed(format!("the account has no instance of `{name}`")).hint(hint).into()
+    })
 }
 
 pub(crate) fn delete(api: &Api<'_>, kind: &str, id: &str) -> ApiResult<()> {
@@ -223,10 +233,23 @@ impl Provider for AmazonEc2 {
             return Ok(());
         }
         let api = Api::new(self, call)?;
-        let instance = instance_of(&api, machine)?.ok_or_else(|| {
-            DriverError::failed(format!("the account has no instance of `{}`", machine.name))
-        })?;
-        firewall::set_cluster_peers(&api, machine, &instance, members, workstation)
+        firewall::set_cluster_peers(&api, machine, &existing_instance(&api, machine)?, members, workstation)
+    }
+
+    fn firewall_rules(&self, call: &Call<'_>, machine: &MachineDir) -> ApiResult<Rules> {
+        let api = Api::new(self, call)?;
+        ports::list(&api, &existing_instance(&api, machine)?)
+    }
+
+    fn change_firewall(
+        &self,
+        call: &Call<'_>,
+        machine: &MachineDir,
+        add: &Rules,
+        remove: &Rules,
+    ) -> ApiResult<()> {
+        let api = Api::new(self, call)?;
+        ports::change(&api, machine, &existing_instance(&api, machine)?, add, remove)
     }
 
     /// Returns the account id, which is read from the owner of the VPCs' default security groups. Asking STS instead

@@ -4,12 +4,16 @@ use std::net::IpAddr;
 use std::ops::RangeInclusive;
 
 use kube_core::layout::API_PORT;
+use machine_core::firewall::{Ports, Rules, Source};
 use machine_core::ports::{FLEET_PORT, KV_PEER_PORT, KV_PORT, OVERLAY_PORT, SWARM_PORT};
 
 const INTERNET: &str = "0.0.0.0/0";
 /// The description that marks a rule as managed for a cluster. Rules without such a mark belong to the user.
 const MEMBER: &str = "rmachine: cluster member";
 const WORKSTATION: &str = "rmachine: workstation";
+/// The description of the rules that the user has added with `cluster port`.
+const CLUSTER_PORT: &str = "rmachine: cluster port";
+pub(crate) const ALL_PROTOCOLS: &str = "-1";
 
 /// A security group rule with a single source.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -17,7 +21,7 @@ pub(crate) struct Rule {
     /// `tcp`, `udp`, or `-1` for all.
     pub(crate) protocol: String,
     pub(crate) ports: RangeInclusive<u16>,
-    /// An IPv4 network; empty for any other kind of source.
+    /// An IPv4 or IPv6 network; empty for any other kind of source.
     pub(crate) source: String,
     pub(crate) description: String,
 }
@@ -33,10 +37,37 @@ impl Rule {
         }
     }
 
+    /// A rule of `cluster port add`.
+    pub(crate) fn of_user(ports: Ports, source: Source) -> Self {
+        Self {
+            protocol: ports.protocol().to_string(),
+            ports: ports.numbers(),
+            source: source.to_string(),
+            description: CLUSTER_PORT.into(),
+        }
+    }
+
+    pub(crate) fn admits_member(&self) -> bool {
+        self.description == MEMBER
+    }
+
+    /// Returns what the rule opens in terms of `cluster port`, which is nothing for members and workstations.
+    pub(crate) fn openings(&self) -> Rules {
+        if self.admits_member() || self.description.starts_with(WORKSTATION) {
+            return Rules::new();
+        }
+        let ranges = if self.protocol == ALL_PROTOCOLS {
+            vec!["1-65535/tcp".into(), "1-65535/udp".into()]
+        } else {
+            vec![format!("{}-{}/{}", self.ports.start().max(&1), self.ports.end(), self.protocol)]
+        };
+        ranges.iter().filter_map(|range| range.parse().ok().zip(self.source.parse().ok())).collect()
+    }
+
     /// Whether this rule includes the ports of `other`, regardless of their sources.
     pub(crate) fn covers(&self, other: &Self) -> bool {
         let has_ports = self.ports.contains(other.ports.start()) && self.ports.contains(other.ports.end());
-        self.protocol == "-1" || self.protocol == other.protocol && has_ports
+        self.protocol == ALL_PROTOCOLS || self.protocol == other.protocol && has_ports
     }
 
     /// Returns whether EC2, which ignores descriptions, considers the two rules equal.
@@ -99,6 +130,17 @@ pub(crate) fn outdated(existing: &[Rule], wanted: &[Rule], keeps_workstation: bo
         .filter(|rule| !wanted.iter().any(|it| it.duplicates(rule)))
         .cloned()
         .collect()
+}
+
+/// Returns the rules of `cluster port` that all of these groups have, and the default rules for `needed` ports that
+/// those rules have replaced in any of them.
+pub(crate) fn inherited(groups: &[Vec<Rule>], needed: &[u16]) -> (Vec<Rule>, Vec<Rule>) {
+    let mut common = groups.first().cloned().unwrap_or_default();
+    common.retain(|rule| rule.description == CLUSTER_PORT && groups.iter().all(|group| group.contains(rule)));
+    let mut replaced: Vec<Rule> = needed.iter().map(|port| Rule::public("tcp", *port)).collect();
+    replaced.retain(|rule| common.iter().any(|it| it.covers(rule)));
+    replaced.retain(|rule| !groups.iter().all(|group| group.iter().any(|it| it.duplicates(rule))));
+    (common, replaced)
 }
 
 #[cfg(test)]

@@ -3,6 +3,7 @@
 //! new public address at each start.
 
 mod images;
+mod rules;
 mod subnets;
 
 use std::collections::BTreeMap;
@@ -70,7 +71,7 @@ struct Object {
     tags: BTreeMap<String, String>,
     /// The current and future states, in reverse order.
     states: Vec<&'static str>,
-    ports: Vec<(String, String)>,
+    rules: Vec<rules::Rule>,
     public_key: String,
     /// The user data of an instance with an uploaded image.
     ignition: Option<String>,
@@ -137,16 +138,6 @@ impl Service for Ec2Mock {
 }
 
 impl Ec2Mock {
-    /// The ports that security groups allow, as `22/tcp`.
-    #[must_use]
-    pub fn open_ports(&self) -> Vec<String> {
-        self.objects
-            .iter()
-            .flat_map(|it| &it.ports)
-            .map(|(protocol, port)| format!("{port}/{protocol}"))
-            .collect()
-    }
-
     /// Refuses `DescribeInstanceTypes` from now on.
     pub fn hide_types(&mut self) {
         self.hides_types = true;
@@ -208,17 +199,9 @@ impl Ec2Mock {
                     .extend([("groupId", format!("sg-{}", group.created)), ("vpcId", field("VpcId").into())]);
                 Ok(xml("groupId", &group.attributes["groupId"]))
             }
-            "AuthorizeSecurityGroupIngress" => {
-                let group = self.find(GROUP, "groupId", field("GroupId")).ok_or("InvalidGroup.NotFound")?;
-                let part =
-                    |index: u32, part| request.fields.get(&format!("IpPermissions.{index}.{part}")).cloned();
-                for rule in (1..).map_while(|index| part(index, "IpProtocol").zip(part(index, "FromPort"))) {
-                    (!group.ports.contains(&rule))
-                        .then(|| group.ports.push(rule))
-                        .ok_or("InvalidPermission.Duplicate")?;
-                }
-                Ok(String::new())
-            }
+            "AuthorizeSecurityGroupIngress"
+            | "RevokeSecurityGroupIngress"
+            | "UpdateSecurityGroupRuleDescriptionsIngress" => self.change_rules(request),
             "ModifyInstanceAttribute" => Ok(xml("return", "true")),
             "DeleteKeyPair" => Ok(self.delete(KEY, "keyName", field("KeyName"))),
             "DeleteSecurityGroup" => match self.find(INSTANCE, "groupId", field("GroupId")) {
@@ -372,18 +355,7 @@ impl Object {
     fn xml(&self) -> String {
         let pair = |names: [&str; 2], a: &str, b: &str| xml("item", &(xml(names[0], a) + &xml(names[1], b)));
         let tags: String = self.tags.iter().map(|(key, value)| pair(["key", "value"], key, value)).collect();
-        let rules: String = self
-            .ports
-            .iter()
-            .map(|(protocol, port)| {
-                let source = xml("ipRanges/item/cidrIp", "0.0.0.0/0");
-                xml(
-                    "item",
-                    &[xml("ipProtocol", protocol), xml("fromPort", port), xml("toPort", port), source]
-                        .concat(),
-                )
-            })
-            .collect();
+        let rules: String = self.rules.iter().map(rules::Rule::xml).collect();
         let mut parts = vec![xml("tagSet", &tags), xml("ipPermissions", &rules)];
         parts.extend(self.attributes.iter().map(|(name, value)| match (self.kind, *name) {
             (INSTANCE, "groupId") => xml("groupSet/item/groupId", value),

@@ -6,6 +6,7 @@ mod faults;
 mod habits;
 mod images;
 mod providers;
+mod security_groups;
 mod shared_faults;
 
 use machine_cloud::{Cloud, CloudKind};
