@@ -10,6 +10,7 @@
 //! the original cluster is still running.
 
 pub mod dumps;
+mod environment;
 pub mod names;
 pub mod report;
 pub mod retention;
