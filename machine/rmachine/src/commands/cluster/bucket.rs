@@ -8,10 +8,12 @@ use machine_control::failure::Failure;
 /// The flags that select the S3 server and region.
 #[derive(Debug, Args)]
 pub(super) struct Provider {
-    /// URL of the S3 server [default: the cluster's setting, or AWS]
+    /// URL of the S3 server [default: the cluster's setting, AWS_ENDPOINT_URL,
+    /// or AWS]
     #[arg(long, value_name = "URL")]
     endpoint: Option<String>,
-    /// Region of the bucket [default: the cluster's setting, or us-east-1]
+    /// Region of the bucket [default: the cluster's setting, AWS_REGION, or
+    /// us-east-1]
     #[arg(long)]
     region: Option<String>,
 }
@@ -33,7 +35,7 @@ impl Provider {
 }
 
 /// Returns a bucket whose credentials come from the environment, and whose endpoint and region come from the cluster's
-/// `present` bucket.
+/// `present` bucket, or else from the environment too.
 pub(super) fn from_environment(location: &Location, present: Option<&Bucket>) -> Result<Bucket, Failure> {
     let variable = |name| {
         std::env::var(name).map_err(|_| {
@@ -41,13 +43,11 @@ pub(super) fn from_environment(location: &Location, present: Option<&Bucket>) ->
                 .hint("set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY")
         })
     };
-    let mut bucket =
+    let bucket =
         Bucket::new(location.clone(), variable("AWS_ACCESS_KEY_ID")?, variable("AWS_SECRET_ACCESS_KEY")?);
-    if let Some(present) = present {
-        bucket.endpoint.clone_from(&present.endpoint);
-        bucket.region.clone_from(&present.region);
-    }
-    Ok(bucket)
+    bucket.completed(present, machine_control::context::variable).map_err(|problem| {
+        Failure::new(problem).hint("export a permanent access key for the bucket, and unset that variable")
+    })
 }
 
 /// Returns the bucket from which to read `location`. If that is the cluster's own bucket (`present`), its stored
