@@ -24,13 +24,22 @@ use crate::{cluster, keys, kubernetes};
 
 const TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Returns the rules of each firewall, by the name of its driver.
+/// Returns the rules of each firewall, by the name of its driver. If a driver's machines have firewalls of their own with
+/// different rules, each is listed as `DRIVER (MACHINE)`.
 pub fn list(context: &Context, name: &MachineName) -> Result<BTreeMap<String, Rules>, Failure> {
     let machines = one_for_each_firewall(context, name)?;
-    machines
-        .iter()
-        .map(|machine| Ok((machine.record.driver_name.clone(), rules(context, machine)?)))
-        .collect()
+    let mut found = Vec::new();
+    for machine in &machines {
+        found.push((&machine.record, rules(context, machine)?));
+    }
+    let mut listed = BTreeMap::new();
+    for (record, rules) in &found {
+        let driver = &record.driver_name;
+        let differs = found.iter().any(|(other, theirs)| other.driver_name == *driver && theirs != rules);
+        let key = if differs { format!("{driver} ({})", record.name) } else { driver.clone() };
+        listed.insert(key, rules.clone());
+    }
+    Ok(listed)
 }
 
 /// Opens ports to these sources in each firewall.
@@ -82,7 +91,7 @@ pub fn close(
 pub fn warn_of_outsiders(context: &Context, name: &MachineName) {
     let machines = cluster::all_machines(context, name).unwrap_or_default();
     let machines: Vec<Machine> = machines.into_iter().filter_map(|it| provider::view(it).ok()).collect();
-    let outside = machines.iter().filter(|machine| machine.driver.cluster_network().is_none());
+    let outside = machines.iter().filter(|machine| !machine.driver.manages_firewall());
     let names: Vec<&str> = outside.map(|machine| machine.record.name.as_str()).collect();
     if !names.is_empty() {
         eprintln!("warning: the cluster's firewall does not apply to {}", names.join(", "));
@@ -155,7 +164,7 @@ fn published_by_engines(context: &Context, machines: &[&Machine]) -> Bindings {
 }
 
 fn one_for_each_firewall(context: &Context, name: &MachineName) -> Result<Vec<Machine>, Failure> {
-    cluster::load(context, name)?;
+    let members = cluster::load(context, name)?.members;
     // Consider all machines, because a machine that has left the cluster is still behind the cluster's firewall.
     let machines: Vec<Machine> = context
         .store
@@ -163,11 +172,16 @@ fn one_for_each_firewall(context: &Context, name: &MachineName) -> Result<Vec<Ma
         .iter()
         .filter_map(|machine| crate::firewall::load(context, machine).ok())
         .collect();
-    let groups = by_shared_firewall(name, &machines);
+    let mut groups = by_shared_firewall(name, &machines);
+    for machine in machines.iter().filter(|machine| members.contains_key(&machine.record.name)) {
+        if machine.driver.manages_firewall() && machine.driver.cluster_network().is_none() {
+            groups.push(vec![machine]);
+        }
+    }
     if groups.is_empty() {
         return Err(Failure::new(format!("cluster `{name}` has no firewall of its own")).hint(
-            "clusters at Hetzner and DigitalOcean get one with `create --hostos`; EC2 has `--amazonec2-open-port`, and \
-             local machines have `rmachine port`",
+            "clusters at Hetzner and DigitalOcean get one with `create --hostos`; on EC2, rmachine must manage the \
+             security groups; local machines have `rmachine port`",
         ));
     }
     groups.iter().map(|group| crate::firewall::load(context, &group[0].record.name)).collect()
