@@ -115,7 +115,9 @@ fn answer(objects: &mut BTreeMap<String, String>, seen: Seen) -> String {
         "PUT" => objects.insert(name.to_owned(), String::from_utf8(seen.body).unwrap()),
         "DELETE" => objects.remove(name),
         _ => {
-            return objects.get(name).map_or_else(|| refuse(404, "NoSuchKey"), |text| response(200, "", text));
+            return objects
+                .get(name)
+                .map_or_else(|| refuse(404, "NoSuchKey"), |text| response(200, "", text));
         }
     };
     response(200, "", "")
