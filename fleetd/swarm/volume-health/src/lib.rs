@@ -83,10 +83,11 @@ impl Listing {
     #[must_use]
     pub fn problems(&self, status: &VolumeStatus, cluster: &str, now: Timestamp) -> Vec<Problem> {
         let volume = &status.volume;
-        let command = |verb: &str, rest: &str| {
+        let command_for = |volume: &Volume, verb: &str, rest: &str| {
             let flag = if cluster.is_empty() { String::new() } else { format!(" --cluster {cluster}") };
             format!("`rmachine volume {verb} {}{rest}{flag}`", self.reference(volume))
         };
+        let command = |verb: &str, rest: &str| command_for(volume, verb, rest);
         let mut problems = Vec::new();
         let mut add = |kind, reason, remedy| problems.push(Problem { kind, reason, remedy });
         let loss = loss(status);
@@ -111,15 +112,26 @@ impl Listing {
             }
             add(ProblemKind::Lost, reason, remedy);
         }
-        if let Some(other) = status.duplicates.first() {
+        let recorded_on = |machine: &String| {
+            let mut all = self.volumes.iter().map(|status| &status.volume);
+            all.find(|other| other.name == volume.name && other.hostname == *machine)
+        };
+        // The advice must never be to remove the volume that more services use.
+        let is_lesser =
+            |machine: &&String| recorded_on(machine).is_none_or(|it| it.users.len() <= volume.users.len());
+        if let Some(other) = status.duplicates.iter().find(is_lesser) {
             let reason = format!(
                 "it is on {}, but there is other data under the same name on {}",
                 volume.hostname,
                 status.duplicates.join(", ")
             );
+            let removal = match recorded_on(other) {
+                Some(recorded) => command_for(recorded, "rm", ""),
+                None => format!("`rmachine ssh {other} docker volume rm {}`", volume.name),
+            };
             let remedy = format!(
-                "copy what you need from there, and run `rmachine ssh {other} docker volume rm {}`",
-                volume.name
+                "if {} has the right data, copy what you need from {other}, and run {removal}",
+                volume.hostname
             );
             add(ProblemKind::Duplicate, reason, remedy);
         }

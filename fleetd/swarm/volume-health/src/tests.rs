@@ -144,3 +144,17 @@ fn a_claims_directory_is_missed_only_while_the_claim_exists() {
     status.volume.claim.clear();
     assert_eq!(problems(&status, Uploads::Off), [""; 0]);
 }
+
+#[test]
+fn of_two_volumes_of_one_name_the_one_with_fewer_services_is_given_up() {
+    let mut shared = healthy();
+    shared.volume.users.insert("worker".into());
+    shared.duplicates.push("b".into());
+    let mut stale = healthy();
+    stale.volume.id = "v2".into();
+    stale.volume.hostname = "b".into();
+    stale.duplicates.push("a".into());
+    let listing = Listing::new(vec![shared.clone(), stale.clone()], TWICE_A_DAY);
+    assert!(listing.problems(&shared, "", NOW)[0].remedy.ends_with("`rmachine volume rm data@b`"));
+    assert_eq!(listing.problems(&stale, "", NOW), []);
+}
