@@ -65,6 +65,12 @@ fn set_restart(project: &mut Project<'_>, draft: &mut Draft<'_>, is_declared_job
         }
     };
     let has_policy = draft.at("T.RestartPolicy").is_object();
+    // Compose accepts the values of `restart` there too.
+    match draft.model["deploy"]["restart_policy"]["condition"].as_str() {
+        Some("always" | "unless-stopped") => *draft.at("T.RestartPolicy.Condition") = "any".into(),
+        Some("no") => *draft.at("T.RestartPolicy.Condition") = "none".into(),
+        _ => {}
+    }
     if let Some(condition) = condition {
         let attempts = convert(Form::Number, &attempts.into(), &path, &mut project.report);
         or(draft.at("T.RestartPolicy"), json!({ "Condition": condition, "MaxAttempts": attempts }));

@@ -141,3 +141,11 @@ fn all_problems_are_reported_at_once() {
     ];
     assert_eq!(refusals(model, &[]), expected);
 }
+
+#[test]
+fn a_restart_policy_may_have_the_values_of_restart() {
+    for (given, expected) in [("unless-stopped", "any"), ("no", "none"), ("on-failure", "on-failure")] {
+        let deployment = deploy(json!({ "web": { "deploy": { "restart_policy": { "condition": given } } } }));
+        assert_eq!(service(&deployment, "web").spec["TaskTemplate"]["RestartPolicy"]["Condition"], expected);
+    }
+}
