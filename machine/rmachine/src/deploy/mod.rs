@@ -257,6 +257,24 @@ impl Prepared<'_> {
         let images = Images::new(self.swarm.context, self.swarm.cluster, &manager);
         self.files.iter().try_for_each(|files| files.send(|id, archive| images.store(id, archive)))?;
         let Self { swarm, deployment, observed, plan, settings, .. } = &*self;
-        Rollout { swarm, lock, deployment, observed, plan, settings }.perform()
+        let outcome = Rollout { swarm, lock, deployment, observed, plan, settings }.perform();
+        if outcome.as_ref().is_err_and(|failure| failure.code != Failure::INTERRUPTED) {
+            failure::warn(self.name_first_copies());
+        }
+        outcome
+    }
+
+    /// Says how to renew the volumes that a failed deployment has filled, because their files may be why it has failed.
+    fn name_first_copies(&self) -> Result<(), Failure> {
+        let Some(files) = self.files.as_ref().filter(|files| !files.seeded.is_empty()) else { return Ok(()) };
+        let records = volumes::records(self.swarm.context, self.swarm.cluster)?;
+        for volume in records.iter().filter(|volume| files.seeded.contains(&volume.name)) {
+            eprintln!(
+                "note: volume {0} keeps its copy of your files; if you correct them, run `rmachine ssh {1} docker volume \
+                 rm {0}` before you deploy again",
+                volume.name, volume.hostname
+            );
+        }
+        Ok(())
     }
 }

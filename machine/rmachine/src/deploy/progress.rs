@@ -15,6 +15,8 @@ const MONITOR: Duration = Duration::from_secs(5);
 const MAX_CRASHES: u64 = 3;
 /// How long a service that only has to be started may keep others waiting for its health check.
 const START_PERIOD: Duration = Duration::from_secs(30);
+/// Part of the error of a task whose constraints rule out the machine with its data. Waiting does not help that task.
+pub(super) const RULED_OUT: &str = " and does not satisfy ";
 
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum State {
@@ -136,6 +138,11 @@ impl Progress {
                 self.last_crash = Some(task.clone());
             }
         }
+        let mut errors =
+            tasks.iter().filter(|task| !has_ended(task)).map(|task| text(&task["Status"]["Err"]));
+        if let Some(error) = errors.find(|it| it.starts_with("waits for") && it.contains(RULED_OUT)) {
+            return Some(error.to_owned());
+        }
         let reason = self.last_crash.as_ref().map(reason_of);
         let count = self.crashes.values().map(BTreeSet::len).max().unwrap_or(0) as u64;
         if count >= attempts.unwrap_or(MAX_CRASHES) {
@@ -239,6 +246,18 @@ mod tests {
         assert_eq!(progress.state, State::Ready);
         progress.observe(&service(1), &[task("b", "running")], at(11), false);
         assert_eq!(progress.state, State::Settled);
+    }
+
+    #[test]
+    fn a_constraint_against_the_machine_of_the_data_fails_at_once() {
+        for (condition, has_failed) in [("is down", false), ("does not satisfy node.hostname==a", true)] {
+            let mut waiting = task("a", "pending");
+            waiting["Status"]["Err"] =
+                format!("waits for b, which has its volume rows and {condition}").into();
+            let mut progress = Progress::new(Lifetime::Server, true, &[]);
+            progress.observe(&service(0), &[waiting], at(0), false);
+            assert_eq!(matches!(progress.state, State::Failed(_)), has_failed);
+        }
     }
 
     #[test]

@@ -12,7 +12,7 @@ use swarm_api::{SECOND, Timestamp};
 
 use super::observed::{Observed, file_ids, tasks_of};
 use super::plan::{Action, Plan, is_in_the_way};
-use super::progress::{Fault, Progress, State, has_ended};
+use super::progress::{Fault, Progress, RULED_OUT, State, has_ended};
 use super::record::{Lock, Updated};
 use super::swarm::{self, Swarm, id_of, items, name_of, text};
 use super::undo::{self, Change};
@@ -296,6 +296,9 @@ impl Rollout<'_> {
                 "check the image's name; send an image of your own with `rmachine image push`, or give the \
                             machines your registry login with `with-registry-auth`"
                     .into();
+        }
+        if fault.text.contains(RULED_OUT) {
+            failure.hint = "move the data first, for a volume with `rmachine volume move`".into();
         }
         failure.evidence = evidence::collect(self.swarm, &service.name, fault.task);
         failure

@@ -32,6 +32,18 @@ pub(crate) enum Effect {
         directory: String,
         service: String,
     },
+    /// A service no longer has the volume at this path, although the volume keeps a user.
+    IsDropped {
+        volume: String,
+        service: String,
+        path: String,
+    },
+    /// Each machine of a service gets its own volume of this name. With `has_data`, the service has had just one.
+    IsSpread {
+        volume: String,
+        service: String,
+        has_data: bool,
+    },
     LosesUsers {
         volume: String,
     },
@@ -96,6 +108,14 @@ impl Effect {
             Self::LeavesDirectory { directory, service } => {
                 format!("{directory} keeps its data on its machine, but {service} no longer writes to it")
             }
+            Self::IsDropped { volume, service, path } => {
+                format!("{volume} keeps its data, but {service} no longer has that data at {path}")
+            }
+            Self::IsSpread { volume, service, .. } => {
+                format!(
+                    "{volume} is not shared between machines, so {service} gets a separate one on each further machine"
+                )
+            }
             Self::LosesUsers { volume } => format!("{volume} loses its last service, and keeps its data"),
             Self::IsHidden { volume, service, path } => {
                 format!("{volume} is replaced at {path} in {service}")
@@ -132,7 +152,7 @@ impl Effect {
 
     /// Returns whether `--start-empty` may name this volume.
     pub(crate) fn accepts_flag_for(&self, name: &str) -> bool {
-        matches!(self, Self::Replaces { volume, .. } | Self::ReplacesAnonymous { volume, .. } | Self::StartsEmpty { volume } | Self::IsHidden { volume, .. } if volume == name)
+        matches!(self, Self::Replaces { volume, .. } | Self::ReplacesAnonymous { volume, .. } | Self::IsSpread { volume, .. } | Self::StartsEmpty { volume } | Self::IsHidden { volume, .. } if volume == name)
     }
 
     /// Returns why the plan must not be applied. `may_start_empty` has the values of `--start-empty`.
@@ -149,6 +169,10 @@ impl Effect {
                     "to keep the data, scale the service to 0, and run `rmachine ssh {machine} docker run --rm -v \
                      {former}:/from -v {volume}:/to busybox cp -a /from/. /to`; otherwise add `--start-empty {volume}`"
                 )),
+            ),
+            Self::IsSpread { volume, service, has_data: true } if !may_start_empty.contains(volume) => Some(
+                Failure::new(format!("the replicas of `{service}` on other machines would not have the data of volume {volume}"))
+                    .hint(format!("keep the service on one machine, or use a file server; otherwise add `--start-empty {volume}`")),
             ),
             Self::IsApart { volume, service, other, machine } => Some(
                 Failure::new(format!("service `{service}` cannot mount {volume} and {other}, which are on different machines"))

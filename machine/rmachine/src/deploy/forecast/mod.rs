@@ -10,6 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use compose_core::{Deployment, NAMESPACE_LABEL};
 pub(crate) use effect::Effect;
 use serde_json::Value;
+use swarm_api::images::repository;
 use swarm_api::volumes::{SHARED_LABEL, Volume, is_local_type};
 
 use super::files;
@@ -23,6 +24,7 @@ pub(crate) struct Use {
     /// The service's image, without a tag or digest.
     image: String,
     pub(crate) volume: String,
+    subpath: String,
     target: String,
     is_writable: bool,
     /// Whether the stack expects the volume to exist.
@@ -35,6 +37,10 @@ pub(crate) struct Use {
     writers: u64,
     /// Whether the service has no rules for its placement, so that it simply runs where the volume is.
     follows: bool,
+    /// Whether the service asks to be spread over the machines.
+    is_spread: bool,
+    /// Whether the service has tasks on several machines, each with its own volume of this name.
+    is_per_machine: bool,
 }
 
 /// The uses of volumes before and after a plan.
@@ -46,6 +52,8 @@ pub(crate) struct Change {
     removed: Vec<Use>,
     /// The anonymous volumes that the services have now.
     anonymous: Vec<Use>,
+    /// The services and paths at which another mount has covered an anonymous volume.
+    covered: BTreeSet<(String, String)>,
     /// The machines that have a volume, by its name.
     machines: BTreeMap<String, BTreeSet<String>>,
     /// The uses by the services that the plan deploys.
@@ -99,16 +107,20 @@ pub(crate) fn uses(spec: &Value) -> Vec<Use> {
             has_local_data: is_local && !is_per_task && !is_cache,
             is_cache,
             follows: !has_rules && !is_global,
+            is_per_machine: is_global
+                || is_spread && spec["Mode"]["Replicated"]["Replicas"].as_u64() > Some(1),
+            is_spread,
+            subpath: text(&options["Subpath"]),
             volume,
         }
     };
     mounts.map(with_mount).filter(|it| !it.volume.is_empty()).collect()
 }
 
-/// Returns the paths at which a spec mounts a directory of its machine, a config or a secret.
+/// Returns the paths at which a spec mounts a directory of its machine, a tmpfs, a config or a secret.
 fn other_mounts(spec: &Value) -> impl Iterator<Item = &str> {
     let container = &spec["TaskTemplate"]["ContainerSpec"];
-    let mounts = items(&container["Mounts"]).iter().filter(|mount| mount["Type"] == "bind");
+    let mounts = items(&container["Mounts"]).iter().filter(|mount| mount["Type"] != "volume");
     let files = items(&container["Configs"]).iter().chain(items(&container["Secrets"]));
     mounts
         .filter_map(|mount| mount["Target"].as_str())
@@ -120,11 +132,6 @@ fn directories(spec: &Value) -> impl Iterator<Item = &str> {
     let mounts = items(&spec["TaskTemplate"]["ContainerSpec"]["Mounts"]).iter();
     let written = mounts.filter(|it| it["BindOptions"]["CreateMountpoint"] == true && it["ReadOnly"] != true);
     written.filter_map(|mount| mount["Source"].as_str())
-}
-
-fn repository(image: &str) -> &str {
-    let name = image.split('@').next().unwrap_or(image);
-    name.rsplit_once(':').filter(|(_, tag)| !tag.contains('/')).map_or(name, |(repository, _)| repository)
 }
 
 impl Change {
@@ -160,7 +167,8 @@ impl Change {
             };
             if let Some(replica) = &record.replica {
                 let uses = record.users.iter().map(|service| use_by(service, &replica.target));
-                let mounted = Vec::from_iter(uses.filter(|it| !self.is_covered(it)));
+                let (covered, mounted): (Vec<_>, Vec<_>) = uses.partition(|it| self.is_covered(it));
+                self.covered.extend(covered.into_iter().map(|it| (it.service, it.target)));
                 self.anonymous.extend(mounted);
                 continue;
             }
@@ -184,8 +192,11 @@ impl Change {
     /// a renamed directory gives a second stack.
     pub(crate) fn namesakes(&self, existing: &BTreeSet<String>) -> BTreeSet<Effect> {
         let mut effects = BTreeSet::new();
+        if self.stacks.keys().any(|service| self.services.contains_key(service)) {
+            return effects;
+        }
         for new in self.new_uses().filter(|new| new.has_local_data && !exists(&new.volume, existing)) {
-            let ending = format!("_{}", new.in_stack(&new.volume));
+            let ending = format!("_{}", new.name_in_stack());
             for other in existing {
                 let Some(stack) = other.strip_suffix(&ending) else { continue };
                 let users = Vec::from_iter(self.present.iter().filter(|old| old.volume == *other));
@@ -264,16 +275,25 @@ impl Change {
         }
         for new in self.deployed.iter().filter(|new| new.has_local_data) {
             effects.extend(self.changes_of_use(new));
+            effects.extend(self.spreading(new));
+        }
+        for old in self.present.iter().filter(|old| old.has_local_data && self.is_dropped(old)) {
+            let Use { volume, service, target: path, .. } = old.clone();
+            effects.insert(Effect::IsDropped { volume, service, path });
         }
         effects
     }
 
     /// Returns whether a deployed service would miss the data of `old`, with no named volume to take its place.
     fn hides(&self, service: &String, old: &Use) -> bool {
-        let has_other_mount = self.other_mounts.contains(&(service.clone(), old.target.clone()));
+        let place = (service.clone(), old.target.clone());
+        let has_other_mount = self.other_mounts.contains(&place);
         if self.services.contains_key(service) {
             // Its machine refuses to start it if a dropped or moved mount leaves the image's VOLUME empty.
-            return *service == old.service && has_other_mount;
+            let has_volume =
+                self.deployed.iter().any(|new| new.service == *service && new.target == old.target);
+            let uncovers_older_data = self.covered.contains(&place) && !has_volume;
+            return *service == old.service && (has_other_mount || uncovers_older_data);
         }
         let mut at_path = self.deployed.iter().filter(|new| new.target == old.target);
         if at_path.any(|new| new.volume == old.volume || new.service == *service) {
@@ -285,19 +305,47 @@ impl Change {
         *service == old.service || has_ended && (has_other_mount || has_other_path)
     }
 
+    /// Returns whether a deployed service loses a mount of a volume that others keep, or gets another part of it.
+    fn is_dropped(&self, old: &Use) -> bool {
+        let is_kept = |new: &Use| {
+            new.service == old.service
+                && new.volume == old.volume
+                && new.target == old.target
+                && new.subpath == old.subpath
+        };
+        self.stacks.contains_key(&old.service)
+            && !self.deployed.iter().any(is_kept)
+            && !self.is_orphaned(&old.volume)
+    }
+
+    /// Returns the effect on a volume that has been one, or that other services share, if it becomes one for each machine.
+    fn spreading(&self, new: &Use) -> Option<Effect> {
+        let is_whole = |other: &&Use| other.volume == new.volume && !other.is_per_machine;
+        let is_own = |old: &Use| old.service == new.service && old.volume == new.volume;
+        let was_spread = self.present.iter().any(|old| is_own(old) && old.is_per_machine);
+        if !new.is_per_machine || was_spread || new.volume.contains("{{") {
+            return None;
+        }
+        self.present.iter().chain(&self.deployed).find(is_whole)?;
+        // A service with a limit for each node has always had its own volumes, also while it had one replica.
+        let has_followed = self.present.iter().any(|old| is_own(old) && !old.is_spread);
+        Some(Effect::IsSpread {
+            volume: new.volume.clone(),
+            service: new.service.clone(),
+            has_data: has_followed,
+        })
+    }
+
     /// Returns the effect of a new volume, if it seems meant to continue another.
     fn replacement(&self, new: &Use) -> Option<Effect> {
         let volume = new.volume.clone();
         let present = self.present.iter().find(|old| self.is_successor(new, old));
         let removed = self.removed.iter().find(|old| {
             let is_in_its_place = old.service == new.service || !self.stacks.contains_key(&old.service);
-            let is_related = if old.stack == new.stack {
-                is_in_its_place
-            } else {
-                old.in_stack(&old.volume) == new.in_stack(&new.volume)
-                    && old.in_stack(&old.service) == new.in_stack(&new.service)
-            };
-            old.target == new.target && is_related && self.is_orphaned(&old.volume)
+            old.stack == new.stack
+                && old.target == new.target
+                && is_in_its_place
+                && self.is_orphaned(&old.volume)
         });
         if let Some(old) = present.or(removed) {
             return Some(Effect::Replaces { volume, former: old.volume.clone() });
@@ -362,7 +410,7 @@ impl Change {
         let signs = [
             new.service == old.service,
             new.image == old.image,
-            new.in_stack(&new.volume) == old.in_stack(&old.volume),
+            new.name_in_stack() == old.name_in_stack(),
             self.is_orphaned(&old.volume),
         ];
         let is_likely = signs.into_iter().filter(|sign| *sign).count() >= 2;
@@ -371,9 +419,8 @@ impl Change {
 }
 
 impl Use {
-    /// Returns the name that a volume or a service has in the stack's file.
-    fn in_stack<'a>(&self, name: &'a str) -> &'a str {
-        name.strip_prefix(&format!("{}_", self.stack)).unwrap_or(name)
+    fn name_in_stack(&self) -> &str {
+        self.volume.strip_prefix(&format!("{}_", self.stack)).unwrap_or(&self.volume)
     }
 }
 

@@ -165,7 +165,7 @@ fn data_is_not_hidden_after_the_removal_of_its_stack_or_under_another_name_of_it
         for (new, expected) in [
             (&spec("shop_db", "app", "shop_rows"), "the data stays in shop_data"),
             (&spec("shop_pg", "app", "shop_rows"), "the data stays in shop_data"),
-            (&spec("store_db", "app", "store_data"), "the data stays in shop_data"),
+            (&mounting("shop_db", json!([{ "Type": "tmpfs", "Target": "/data" }])), "no longer see"),
             (&mounting("shop_db", bind("/srv")), "no longer see the data of volume shop_data"),
             (&mounting("shop_pg", bind("/srv")), "no longer see the data of volume shop_data"),
             (&moved, "no longer see the data of volume shop_data"),
@@ -176,6 +176,8 @@ fn data_is_not_hidden_after_the_removal_of_its_stack_or_under_another_name_of_it
             assert_eq!(refusals(new, present, &records), "", "{new}");
         }
     }
+    // Another project may well have the same names.
+    assert_eq!(refusals(&spec("wiki_db", "app", "wiki_data"), &[], &records), "");
     let without = mounting("shop_db", json!([]));
     test_kit::contains(&refusals(&without, &[], &records), "no longer see").unwrap();
     assert_eq!(refusals(&without, &[&without], &records), "");
@@ -198,6 +200,10 @@ fn an_anonymous_volume_is_replaced_only_with_consent_which_is_needed_once() {
         test_kit::contains(&refusals(&new, &[&old], &records), expected).unwrap();
         assert_eq!(refusals(&new, &[&new], &records), "");
     }
+    // Without the mount, the service would return to the older data.
+    let named = spec("shop_db", "app", "shop_data");
+    test_kit::contains(&refusals(&old, &[&named], &records), "no longer see the data of volume shop_data")
+        .unwrap();
 }
 
 #[test]
@@ -219,4 +225,26 @@ fn volumes_of_two_machines_must_be_moved_before_one_service_mounts_both() {
     };
     test_kit::contains(&refusals(&sidecar, &[], &on("b")), "`rmachine volume move uploads a`").unwrap();
     assert_eq!(refusals(&sidecar, &[], &on("a")), "");
+}
+
+#[test]
+fn a_volume_with_data_is_spread_only_with_consent() {
+    let old = spec("shop_web", "app", "shop_uploads");
+    let mut new = old.clone();
+    new["TaskTemplate"]["Placement"]["Preferences"] =
+        json!([{ "Spread": { "SpreadDescriptor": "node.id" } }]);
+    assert_eq!(refusals(&new, &[&old], &[]), "");
+    new["Mode"]["Replicated"]["Replicas"] = 2.into();
+    test_kit::contains(&refusals(&new, &[&old], &[]), "`--start-empty shop_uploads`").unwrap();
+    assert_eq!(refusals(&new, &[&new], &[]), "");
+    assert_eq!(refusals(&new, &[], &[]), "");
+}
+
+#[test]
+fn another_part_of_a_volume_is_named() {
+    let old = spec("shop_db", "app", "shop_data");
+    let mut new = old.clone();
+    new["TaskTemplate"]["ContainerSpec"]["Mounts"][0]["VolumeOptions"]["Subpath"] = "inner".into();
+    let lines = Vec::from_iter(forecast(&new, &[&old], &[]).iter().map(Effect::describe));
+    assert_eq!(lines, ["shop_data keeps its data, but shop_db no longer has that data at /data"]);
 }

@@ -76,6 +76,9 @@ impl<'a> Images<'a> {
         let mut unresolved = Vec::new();
         for service in services {
             let name = service.image();
+            if !built.contains(&name) {
+                service.spell_as_docker();
+            }
             service.keep_deployed_image();
             if built.contains(&name) {
                 let deployed =
@@ -168,6 +171,16 @@ impl Service<'_> {
 
     fn has_deployed_image(&self) -> bool {
         self.deployed.is_some_and(|deployed| image_of(deployed) == image_of(self.spec))
+    }
+
+    /// Docker's client respells the image at every update, so `docker service scale` would restart a service that has
+    /// another spelling.
+    fn spell_as_docker(&mut self) {
+        let name = self.image();
+        if is_tag(&name) {
+            let tag = if repository(&name) == name { ":latest" } else { "" };
+            container_mut(self.spec)["Image"] = format!("{name}{tag}").into();
+        }
     }
 
     /// Takes over the deployed spelling, digest and platforms, if the service has an image of the same name.

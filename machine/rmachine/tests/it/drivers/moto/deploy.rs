@@ -8,7 +8,7 @@ use super::rig::Cloud;
 
 const DEPLOY: &str = "rmachine deploy -y --timeout 180";
 /// Packs BusyBox and this computer's PostgreSQL as the image `runtime`, because the hosts cannot reach a registry.
-const IMPORT_RUNTIME: &str = r#"bin=$(ls -d /usr/lib/postgresql/*/bin | tail -n 1); mkdir -p root/bin root/etc root/usr/share/zoneinfo; cd root
+pub(super) const IMPORT_RUNTIME: &str = r#"bin=$(ls -d /usr/lib/postgresql/*/bin | tail -n 1); mkdir -p root/bin root/etc root/usr/share/zoneinfo; cd root
 programs="$bin/postgres $bin/initdb $bin/psql $bin/pg_isready"
 cp -rL --parents $programs $(ldd $programs | grep -o '/[^ ]* (' | tr -d '(' | sort -u) /usr/share/postgresql .
 cp --parents $bin/../lib/plpgsql.so $bin/../lib/dict_snowball.so .
@@ -109,6 +109,8 @@ fn it_runs_on_the_cluster(cloud: &Cloud) {
 
 fn a_second_run_restarts_nothing(cloud: &Cloud) {
     let before = tasks(cloud, "shop");
+    // Docker's client sends the whole spec again, with its own spelling of the image.
+    cloud.ok("eval \"$(rmachine env --shell sh a)\"; docker service scale shop_proxy=1 shop_web=2");
     cloud.prints(&format!("cd shop; {DEPLOY}"), "Stack shop is up to date.");
     assert_eq!(tasks(cloud, "shop"), before);
     assert_eq!(cloud.ok(&get("cgi-bin/app/migrations")), "1");
