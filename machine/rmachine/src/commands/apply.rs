@@ -231,7 +231,16 @@ fn conclude(run: &Run<'_>, plan: &Plan, has_changed: bool) -> Result<ExitCode, F
     if !run.machines_only {
         notes.extend(users::notes(run)?);
         notes.extend(stacks::unbuilt(run));
-        let problems = lasting_problems(run, if has_changed { SETTLE_SECONDS } else { 0 })?;
+        let seconds = if run.args.restore && !run.args.dry_run {
+            // No step has waited for the restored services, which may first have to load their images from the bucket.
+            eprintln!("Waiting for the restored services");
+            run.args.timeout
+        } else if has_changed {
+            SETTLE_SECONDS
+        } else {
+            0
+        };
+        let problems = lasting_problems(run, seconds)?;
         has_problem |= !problems.is_empty();
         notes.extend(problems);
     }

@@ -12,7 +12,7 @@ machines:
   - { <<: *server, names: [c], role: worker, labels: { disk: big } }
 stacks: { shop: { files: compose.yaml, resolve-image: never } }
 ";
-const BACKUPS: &str = "backups:
+pub(super) const BACKUPS: &str = "backups:
   to: s3://backups/prod
   endpoint: http://198.51.100.2:8333
   access-key-id: { file: key-id }
@@ -25,8 +25,8 @@ services:
   web: { <<: *service, volumes: [uploads:/uploads], deploy: { placement: { constraints: [node.labels.disk==big] } } }
 volumes: { pgdata: {}, uploads: {} }
 ";
-const APPLY: &str = "rmachine apply -y --timeout 120";
-const RESTORE: &str = "apply -y --timeout 120 --restore --key backup.key";
+pub(super) const APPLY: &str = "rmachine apply -y --timeout 120";
+pub(super) const RESTORE: &str = "apply -y --timeout 120 --restore --key backup.key";
 /// Lists the bucket's objects with their times and checksums.
 const LIST_BUCKET: &str = "curl -sSf --aws-sigv4 aws:amz:us-east-1:s3 -u operator:bucket-secret \
     -H \"x-amz-content-sha256: $(sha256sum < /dev/null | cut -c -64)\" http://198.51.100.2:8333/backups";
@@ -47,12 +47,17 @@ fn data_survives_moves_removals_and_the_loss_of_everything() {
     a_named_volume_is_given_up(&cloud);
 }
 
-fn the_first_volumes(cloud: &Cloud) {
-    let server = format!(
+/// Returns the line of a cluster file that defines the anchor `server`.
+pub(super) fn server(cloud: &Cloud) -> String {
+    format!(
         "x-server: &server {{ driver: hetzner, hostos: false, hetzner-ssh-user: ubuntu, hetzner-server-type: cx23, \
          hetzner-api-token: {{ env: HCLOUD_TOKEN }}, engine-opt: [cgroup-parent={}] }}",
         cloud.cgroup()
-    );
+    )
+}
+
+fn the_first_volumes(cloud: &Cloud) {
+    let server = server(cloud);
     cloud.ok(&format!(
         "printf %s '{server}\n{MACHINES}' > cluster.yaml; printf %s '{COMPOSE}' > compose.yaml
          echo operator > key-id; echo bucket-secret > key-secret; {APPLY} --machines-only"
@@ -236,7 +241,7 @@ fn import_image(cloud: &Cloud, rmachine: &str, machines: &str) {
     cloud.ok(&format!("for name in {machines}; do {rmachine} ssh $name '{IMPORT_BUSYBOX}'; done"));
 }
 
-fn machine_of(cloud: &Cloud, rmachine: &str, volume: &str) -> String {
+pub(super) fn machine_of(cloud: &Cloud, rmachine: &str, volume: &str) -> String {
     let listed: Vec<serde_json::Value> =
         serde_json::from_str(&cloud.ok(&format!("{rmachine} volume ls --json"))).unwrap();
     let found = listed.iter().find(|listed| listed["Name"] == volume).expect(volume);
