@@ -148,6 +148,8 @@ pub(crate) fn set_kernel(tree: &mut Tree, kernel: &Kernel, version: &str) {
     tree.remove("usr/lib/modules");
     tree.remove("usr/lib/firmware");
     add_modules(kernel, tree);
+    let drivers = serde_json::to_vec(&kernel.drivers()).expect("names are plain JSON");
+    tree.file(install_api::takeover::DRIVERS_IN_ROOT.trim_start_matches('/'), 0o644, drivers);
     tree.file(MODULE_LIST, 0o644, kernel.list.clone().into_bytes());
     tree.file("usr/lib/os-release", 0o644, os_release(version).into_bytes());
 }

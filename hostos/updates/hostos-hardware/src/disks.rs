@@ -5,10 +5,11 @@ use std::{fs, io};
 
 use boot_disk::device::Device;
 use boot_disk::{BootDisk, DiskError, Medium, installer};
+use install_api::takeover::DRIVERS_IN_ROOT;
 use install_api::{Content, Disk};
 use update_core::paths;
 
-use crate::{entries_with, text};
+use crate::{boot_drivers, entries_with, text};
 
 const CLASS: &str = "/sys/block";
 /// The number of bytes read at each offset when a disk is sampled for data. This is enough to include the superblock of
@@ -58,6 +59,9 @@ fn describe(device: &Path) -> Disk {
     disk.model = text(directory.join("device/model")) + text(directory.join("device/name")).as_str();
     disk.removable = is_removable(device);
     disk.boot_medium = is_installer || fs::read_link(paths::BOOT_DISK).is_ok_and(|own| own == device);
+    if let Some(drivers) = boot_drivers::read(Path::new(DRIVERS_IN_ROOT)) {
+        disk.missing_drivers = boot_drivers::missing(device, &drivers);
+    }
     (disk.content, disk.detail) = if is_installer {
         (Content::Unusable, "it holds the installer".to_owned())
     } else if text(directory.join("ro")) == "1" {
@@ -122,7 +126,7 @@ fn filesystems(disk: &Path) -> String {
     parts.join(", ")
 }
 
-fn in_sysfs(device: &Path) -> PathBuf {
+pub(crate) fn in_sysfs(device: &Path) -> PathBuf {
     Path::new(CLASS).join(device.file_name().unwrap_or_default())
 }
 

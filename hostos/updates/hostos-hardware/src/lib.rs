@@ -1,5 +1,6 @@
 //! Describes the computer's hardware for `hostos` and PID 1. Only [`boot_entry`] and [`wake_on_lan`] change anything.
 
+pub mod boot_drivers;
 pub mod boot_entry;
 pub mod cards;
 pub mod disks;

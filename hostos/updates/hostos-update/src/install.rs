@@ -11,10 +11,11 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail, ensure};
 use boot_disk::device::Device;
-use boot_disk::{BootDisk, Content, EfiPartition, InstallOptions, Installation};
+use boot_disk::{BootDisk, Content, EfiPartition, InstallOptions, Installation, Release};
 use clap::Args;
-use hostos_hardware::{boot_entry, disks};
+use hostos_hardware::{boot_drivers, boot_entry, disks};
 use hostos_stage1::drivers::Drivers;
+use install_api::takeover::{DRIVERS_FILE, DRIVERS_IN_ROOT};
 use update_core::{kernel_argument, paths};
 
 use crate::host::Host;
@@ -61,7 +62,8 @@ pub(crate) struct Install {
     /// Overwrite a disk that holds data
     #[arg(long)]
     pub(crate) wipe: bool,
-    /// Do not change the UEFI boot order; use when the disk is for another computer
+    /// Do not change the UEFI boot order or check the disk's drivers; use when the disk
+    /// is for another computer
     #[arg(long)]
     pub(crate) no_boot_entry: bool,
     /// Restart afterwards
@@ -124,6 +126,10 @@ pub(crate) fn install(host: &Host, args: &Install, line: &str) -> Result<String>
     );
 
     let release = release::fetch(host, args.release.as_deref(), line)?;
+    let is_for_this_computer = disks::is_physical(&path) && !args.no_boot_entry;
+    if is_for_this_computer {
+        check_drivers(host, &path, &release)?;
+    }
     let manifest = release.manifest();
     let kernel_arguments = [lasting_arguments(line, &manifest.cmdline), args.append_karg.clone()].concat();
     let options = InstallOptions { kernel_arguments, config, format_state: keeps_state };
@@ -135,7 +141,7 @@ pub(crate) fn install(host: &Host, args: &Install, line: &str) -> Result<String>
             state::copy(host, installation.medium(), &path)?;
         }
         let mut disk = installation.finish()?;
-        if disks::is_physical(&path) && !args.no_boot_entry {
+        if is_for_this_computer {
             // Give the disk its id now, so that the first boot cannot confuse it with a USB stick that was never booted
             // and so has no id either.
             disk.adopt()?;
@@ -188,6 +194,23 @@ fn wait_for_device(name: &str) -> Option<PathBuf> {
 fn check_unused(path: &Path) -> Result<()> {
     let exclusive = File::options().read(true).custom_flags(nix::libc::O_EXCL).open(path);
     exclusive.map(drop).with_context(|| format!("{} is in use; unmount it first", path.display()))
+}
+
+/// Checks that `release` will find the disk at `path` when it boots from it.
+fn check_drivers(host: &Host, path: &Path, release: &Release) -> Result<()> {
+    // A release that is copied from the boot disk has no directory, and is the one that runs.
+    let list =
+        if release.dir().is_dir() { release.dir().join(DRIVERS_FILE) } else { host.path(DRIVERS_IN_ROOT) };
+    let Some(drivers) = boot_drivers::read(&list) else { return Ok(()) };
+    let missing = boot_drivers::missing(path, &drivers);
+    ensure!(
+        missing.is_empty(),
+        "{} is unchanged, because {} lacks {} to boot from it; choose another disk, or attach it to another controller",
+        path.display(),
+        release.id(),
+        missing.join(" and ")
+    );
+    Ok(())
 }
 
 /// Returns the config for the new disk's first boot, or `None` if the disk should inherit this machine's state instead.

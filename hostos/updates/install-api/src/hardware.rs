@@ -84,6 +84,8 @@ pub struct Disk {
     /// A human-readable description of the disk's content: the filesystems, the installed release, or why the disk is
     /// unusable.
     pub detail: String,
+    /// The kernel modules that the disk needs, and that an installed system does not have while it looks for its disk.
+    pub missing_drivers: Vec<String>,
 }
 
 /// What a disk holds.
@@ -113,7 +115,7 @@ impl Disk {
     /// Returns whether the disk can take an installation, if necessary with `--wipe`.
     #[must_use]
     pub fn is_candidate(&self) -> bool {
-        !self.boot_medium && self.content != Content::Unusable
+        !self.boot_medium && self.content != Content::Unusable && self.missing_drivers.is_empty()
     }
 }
 
@@ -168,7 +170,14 @@ impl fmt::Display for Disk {
             Content::Data => "holds data",
         };
         f.write_str(&list(&[&self.path, &size, &self.model, removable, booted, content]))?;
-        if self.detail.is_empty() { Ok(()) } else { write!(f, " ({})", list(&[&self.detail])) }
+        if !self.detail.is_empty() {
+            write!(f, " ({})", list(&[&self.detail]))?;
+        }
+        if !self.missing_drivers.is_empty() {
+            let drivers = list(&[&self.missing_drivers.join(" and ")]);
+            write!(f, ", not usable (an installed system lacks {drivers} to boot from it)")?;
+        }
+        Ok(())
     }
 }
 

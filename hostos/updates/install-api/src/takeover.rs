@@ -16,6 +16,9 @@ pub const KEXEC_FILE: &str = "kexec.zst";
 /// The file of a release that holds its [`Drivers`].
 pub const DRIVERS_FILE: &str = "drivers.json";
 
+/// The path of the same file in the release's root filesystem.
+pub const DRIVERS_IN_ROOT: &str = "/usr/lib/modules/drivers.json";
+
 /// The path at which the installer finds the directory that was appended to its initramfs. It is below `/dev`, because
 /// that is the only mount of the initramfs that can hold files and stays mounted.
 pub const DIRECTORY: &str = "/dev/.takeover";

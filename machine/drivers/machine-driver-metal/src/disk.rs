@@ -37,7 +37,7 @@ pub(crate) fn choose<'a>(
         (None, None) => only_fitting(disks)?,
     };
     let is_rival =
-        |other: &&Disk| other.is_candidate() && other.content == Content::Installation && *other != disk;
+        |other: &&Disk| !other.boot_medium && other.content == Content::Installation && *other != disk;
     if let Some(rival) = disks.iter().find(is_rival) {
         return Err(format!(
             "{} holds an rmachine installation, which could boot instead of {}; install on it, or take it out",
@@ -58,8 +58,16 @@ fn by_name<'a>(disks: &'a [Disk], name: &str) -> Result<&'a Disk, String> {
 
 /// Selects the only empty disk, or else the only disk. A USB disk is used only if the user names it.
 fn only_fitting(disks: &[Disk]) -> Result<&Disk, String> {
-    let fixed: Vec<&Disk> = disks.iter().filter(|disk| disk.is_candidate() && !disk.removable).collect();
-    let empty: Vec<&Disk> = fixed.iter().copied().filter(|disk| disk.content == Content::Empty).collect();
+    // A disk that only lacks a driver still counts, so that `--metal-erase` never falls back to the disk beside it.
+    let is_fixed = |disk: &&Disk| !disk.boot_medium && !disk.removable && disk.content != Content::Unusable;
+    let fixed: Vec<&Disk> = disks.iter().filter(is_fixed).collect();
+    let is_empty = |disk: &&Disk| disk.is_candidate() && disk.content == Content::Empty;
+    let empty: Vec<&Disk> = fixed.iter().copied().filter(is_empty).collect();
+    if empty.is_empty()
+        && let Some(disk) = fixed.iter().find(|disk| !disk.is_candidate())
+    {
+        return Err(format!("{} is not usable", disk.path));
+    }
     match (&empty[..], &fixed[..]) {
         ([disk], _) | (_, [disk]) => Ok(disk),
         (_, []) => Err("the computer has no usable built-in disk".to_owned()),
@@ -81,8 +89,9 @@ mod tests {
             disk.ids = vec![format!("/dev/disk/by-id/{letter}"), "/dev/disk/by-id/twin".into()];
             disk.removable = kind == "usb";
             disk.boot_medium = kind == "medium";
+            disk.missing_drivers.extend((kind == "driverless").then(|| "mvsas".to_owned()));
             disk.content = match kind {
-                "empty" | "usb" => Content::Empty,
+                "empty" | "usb" | "driverless" => Content::Empty,
                 "installed" => Content::Installation,
                 "tiny" => Content::Unusable,
                 _ => Content::Data,
@@ -106,6 +115,9 @@ mod tests {
             ("data data", "all 2 disks hold data"),
             ("usb medium tiny", "the computer has no usable built-in disk"),
             ("installed empty", "/dev/sda holds an rmachine installation"),
+            ("driverless", "/dev/sda is not usable"),
+            ("driverless empty", "/dev/sdb"),
+            ("data driverless", "/dev/sdb is not usable"),
         ] {
             assert_eq!(outcome(kinds, None, None), expected, "{kinds}");
         }
@@ -117,10 +129,11 @@ mod tests {
             ("sdb", "/dev/sdb?"),
             ("/dev/disk/by-id/c", "/dev/sdc"),
             ("sdd", "sdd is not usable"),
-            ("sde", "there is no disk sde"),
+            ("sde", "sde is not usable"),
+            ("sdf", "there is no disk sdf"),
             ("twin", "several disks are named twin"),
         ] {
-            assert_eq!(outcome("empty data usb medium", Some(name), None), expected);
+            assert_eq!(outcome("empty data usb medium driverless", Some(name), None), expected);
         }
     }
 
