@@ -1,5 +1,6 @@
 //! Lists the computer's disks and their contents, without mounting them.
 
+use std::io::Read as _;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
@@ -62,6 +63,7 @@ fn describe(device: &Path) -> Disk {
     if let Some(drivers) = boot_drivers::read(Path::new(DRIVERS_IN_ROOT)) {
         disk.missing_drivers = boot_drivers::missing(device, &drivers);
     }
+    disk.has_boot_code = has_boot_code(device);
     (disk.content, disk.detail) = if is_installer {
         (Content::Unusable, "it holds the installer".to_owned())
     } else if text(directory.join("ro")) == "1" {
@@ -70,6 +72,14 @@ fn describe(device: &Path) -> Disk {
         content(device).unwrap_or_else(|error| (Content::Unusable, error.to_string()))
     };
     disk
+}
+
+/// Looks for a master boot record that has more than a partition table.
+fn has_boot_code(path: &Path) -> bool {
+    const CODE_SIZE: usize = 440;
+    let mut sector = [0; 512];
+    let read = fs::File::open(path).and_then(|mut disk| disk.read_exact(&mut sector));
+    read.is_ok() && sector.ends_with(&[0x55, 0xaa]) && sector[..CODE_SIZE] != [0; CODE_SIZE]
 }
 
 /// Classifies a disk's contents. This check is more thorough than the one in `hostos install`, because a disk that is
@@ -144,6 +154,19 @@ mod tests {
             assert_eq!(content(disk.path()).unwrap().0, Content::Empty);
             disk.as_file().write_all_at(b"data", offset).unwrap();
             assert_eq!(content(disk.path()).unwrap().0, Content::Data, "{offset}");
+        }
+    }
+
+    #[test]
+    fn only_a_signed_sector_with_code_boots() {
+        for (code, signature, boots) in
+            [(0xeb, [0x55, 0xaa], true), (0, [0x55, 0xaa], false), (0xeb, [0, 0], false)]
+        {
+            let disk = tempfile::NamedTempFile::new().unwrap();
+            for (bytes, offset) in [(&[code][..], 0), (&b"a partition"[..], 446), (&signature[..], 510)] {
+                disk.as_file().write_all_at(bytes, offset).unwrap();
+            }
+            assert_eq!(has_boot_code(disk.path()), boots, "{code} {signature:?}");
         }
     }
 }

@@ -86,6 +86,8 @@ pub struct Disk {
     pub detail: String,
     /// The kernel modules that the disk needs, and that an installed system does not have while it looks for its disk.
     pub missing_drivers: Vec<String>,
+    /// Whether the disk's first sector holds a program that a BIOS would start.
+    pub has_boot_code: bool,
 }
 
 /// What a disk holds.

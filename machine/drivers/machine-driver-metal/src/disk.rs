@@ -1,6 +1,6 @@
 //! Chooses the disk to install on. A wrong guess destroys data, so an ambiguous choice is an error.
 
-use install_api::{Content, Disk};
+use install_api::{Content, Disk, Firmware, Hardware};
 
 #[derive(Debug)]
 pub(crate) struct Choice<'a> {
@@ -45,6 +45,20 @@ pub(crate) fn choose<'a>(
         ));
     }
     Ok(Choice { disk, is_own: own == Some(disk) })
+}
+
+/// Returns a warning if the firmware could boot another disk instead of `chosen`. Under UEFI it does not, because the
+/// installation puts its own entry first in the boot order. A BIOS does not reveal its order.
+pub(crate) fn boot_order_warning(hardware: &Hardware, chosen: &Disk) -> Option<String> {
+    let is_rival = |disk: &&Disk| disk.has_boot_code && !disk.boot_medium && *disk != chosen;
+    let rivals: Vec<&str> = hardware.disks.iter().filter(is_rival).map(|disk| disk.path.as_str()).collect();
+    if hardware.firmware != Firmware::Bios || rivals.is_empty() {
+        return None;
+    }
+    Some(format!(
+        "the BIOS could boot {} instead; put this disk first in its boot order: {chosen}",
+        rivals.join(" or ").replace(char::is_control, " ")
+    ))
 }
 
 fn by_name<'a>(disks: &'a [Disk], name: &str) -> Result<&'a Disk, String> {
@@ -144,5 +158,24 @@ mod tests {
         assert_eq!(outcome("data", None, Some("/dev/sda")), "/dev/sda?");
         assert_eq!(outcome("installed", None, Some("/dev/disk/by-id/gone")), "/dev/sda?");
         assert_eq!(outcome("empty data", Some("sdb"), Some("/dev/sda")), "/dev/sdb?");
+    }
+
+    #[test]
+    fn another_disk_that_a_bios_can_boot_is_a_warning() {
+        let mut hardware = Hardware::default();
+        for (name, has_boot_code) in [("chosen", true), ("old", true), ("data", false), ("medium", true)] {
+            let mut disk = Disk::default();
+            disk.path = name.into();
+            disk.has_boot_code = has_boot_code;
+            disk.boot_medium = name == "medium";
+            hardware.disks.push(disk);
+        }
+        let warning = |hardware: &Hardware| boot_order_warning(hardware, &hardware.disks[0]);
+        assert!(warning(&hardware).unwrap().starts_with("the BIOS could boot old instead"));
+        hardware.firmware = Firmware::Uefi;
+        assert_eq!(warning(&hardware), None);
+        hardware.firmware = Firmware::Bios;
+        hardware.disks.remove(1);
+        assert_eq!(warning(&hardware), None);
     }
 }

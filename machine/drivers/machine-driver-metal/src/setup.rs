@@ -268,6 +268,9 @@ impl Setup {
                     .evidence(hardware.disks.iter().map(ToString::to_string).collect())
                     .hint("name the disk with `--metal-disk`")
             })?;
+        if let Some(warning) = disk::boot_order_warning(hardware, choice.disk) {
+            session.observer.notice(Event::Warning(warning));
+        }
         if !choice.needs_consent() || self.options.may_erase {
             return Ok(choice);
         }
@@ -314,7 +317,9 @@ impl Setup {
         }
         let message = format!("the installed system did not answer within {} s", deadline.seconds());
         let late = DriverError::new(ErrorKind::TimedOut, message).hint(format!(
-            "look at its screen; if that shows another address, pass it as `--metal-address`\nhint: {}",
+            "look at its screen; if another system has booted, put {} first in the boot order, and restart it\n\
+             hint: if the screen shows another address, pass it as `--metal-address`\nhint: {}",
+            computer.disk.as_deref().unwrap_or("its disk"),
             start_over(session)
         ));
         match system(computer, session) {
