@@ -238,7 +238,8 @@ impl Question {
         answer.add(option::TFTP_SERVER, server.to_string().as_bytes());
         answer.add(option::BOOT_FILE, name(loader).as_bytes());
         if matches!(loader, Loader::Tftp(_)) {
-            // Some ROMs read the name as a C string, and would append the next option to it.
+            // Some ROMs read these names as C strings, and would append the next option to them.
+            answer.add(option::TFTP_SERVER, &[0]);
             answer.add(option::BOOT_FILE, &[0]);
         }
         if !self.guid.is_empty() {
@@ -328,6 +329,10 @@ pub(crate) mod tests {
         assert_eq!(lease[240..243], [53, 1, 5], "a request is acknowledged");
         let proxy = question.proxy(server, &loader);
         assert_eq!(&proxy[16..20], &[0; 4], "a proxy gives no address");
+        assert!(
+            proxy.windows(11).any(|window| window == b"\x42\x0910.0.0.2\0"),
+            "the server's name is closed"
+        );
         assert!(proxy.windows(11).any(|window| window == b"\x3c\x09PXEClient"));
     }
 
