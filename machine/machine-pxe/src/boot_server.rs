@@ -380,8 +380,15 @@ impl BootServer {
                 None => Answer::text(403, format!("{}\n", Refused::Unapproved)),
             };
         };
-        if known.uuid.zip(uuid).is_some_and(|(approved, claimed)| approved != claimed) {
-            return Answer::text(403, format!("{}\n", Refused::Unapproved));
+        if let Some((approved, claimed)) = known.uuid.zip(uuid)
+            && approved != claimed
+        {
+            let trouble = format!(
+                "was refused: its board has the UUID {claimed}, not {approved}; if the card has moved, run \
+                 `rmachine pxe forget {mac}`, and approve it again"
+            );
+            self.note_failure(mac, trouble);
+            return Answer::text(403, format!("{}\n", Refused::Foreign));
         }
         // The machine was approved after it leased its temporary address. An error would make the firmware give up,
         // whereas the wait script requests a new address.

@@ -77,6 +77,20 @@ fn an_unknown_machine_is_refused_until_it_is_approved() {
 }
 
 #[test]
+fn a_card_in_another_board_is_refused_with_the_reason() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let server = server(dir.path(), true);
+    let status =
+        |board| server.http(&format!("/ipxe?mac={MAC}&uuid={}", Uuid::from_u128(board)), MINE.into()).status;
+    let trouble =
+        || Inventory::read(&dir.path().join("pxe.json")).expect("read").machines[&MAC].trouble.clone();
+    assert_eq!((status(1), trouble()), (200, None));
+    assert_eq!(status(2), 403);
+    assert!(trouble().is_some_and(|text| text.contains("0002, not") && text.contains("pxe forget")));
+    assert_eq!((status(1), trouble()), (200, None));
+}
+
+#[test]
 fn a_held_machine_asks_again_until_it_is_approved() {
     let dir = tempfile::tempdir().expect("a directory");
     let waiting = Ipv4Addr::new(10, 0, 0, 3);
