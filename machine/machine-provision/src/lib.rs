@@ -2,6 +2,7 @@
 //!
 //! Creating the host is a driver's job.
 
+mod clock;
 mod cloud_init;
 mod emulation;
 pub mod first_config;

@@ -1,19 +1,15 @@
 //! Adopts a computer that runs our image. The image already has all programs and units, and its updates replace them,
 //! so the computer only gets the machine's name, id and engine settings.
 
-use std::time::{Duration, UNIX_EPOCH};
-
 use hostos_config::engine_settings;
 use machine_core::driver::{DriverError, Event, MachineDir, Session};
 use machine_core::ignition::settings_mode;
 
-use crate::Shell;
 use crate::install::{DROP_INS, File, UNIT, files};
 use crate::owner::{self, Claim, holds};
 use crate::shell::quote;
+use crate::{Shell, clock};
 
-/// The tolerated clock offset: half of the hour by which certificates are backdated.
-const CLOCK_TOLERANCE: Duration = Duration::from_mins(30);
 /// The empty file in a machine's directory that marks the machine as running our image.
 const MARK: &str = "hostos";
 /// The file in which the engine's original settings are backed up when the computer is adopted. Each time the machine's
@@ -54,7 +50,7 @@ pub(crate) fn adopt(
     owner::claim(shell, session, claim)?;
     mark_our_image(session.place)?;
     if claim != Claim::Installed {
-        correct_clock(shell, session)?;
+        clock::correct(shell, session)?;
     }
     // A computer that a driver installed has its identity from its first config.
     if matches!(claim, Claim::Adopt | Claim::TakeOver) {
@@ -69,19 +65,6 @@ pub(crate) fn adopt(
     }
     shell.root("systemctl daemon-reload && systemctl enable docker.service && sync && systemctl restart docker.service")?;
     session.observer.notice(Event::Step("the engine of its own image is configured".into()));
-    Ok(())
-}
-
-/// Corrects the host's clock. A computer with a dead clock battery and no time server would otherwise reject every new
-/// certificate as not yet valid.
-fn correct_clock(shell: &Shell, session: &Session<'_>) -> Result<(), DriverError> {
-    let own = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
-    if holds(shell, &format!("test $(date +%s) -lt {}", own.saturating_sub(CLOCK_TOLERANCE.as_secs())))? {
-        shell.root(&format!("date -s @{own}"))?;
-        session
-            .observer
-            .notice(Event::Warning("its clock was behind, and is set to this workstation's".into()));
-    }
     Ok(())
 }
 

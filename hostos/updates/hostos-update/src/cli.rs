@@ -4,7 +4,7 @@ use std::ffi::OsString;
 use std::net::SocketAddr;
 use std::process::ExitCode;
 
-use anyhow::{Result, ensure};
+use anyhow::{Context as _, Result, ensure};
 use clap::{FromArgMatches as _, Subcommand, ValueEnum};
 
 use crate::commands::{self, Apply};
@@ -53,6 +53,8 @@ enum Command {
         #[arg(long)]
         yes: bool,
     },
+    /// Copy the system's time to the hardware clock, so that the next boot has it
+    SaveClock,
     /// Update the host OS, or roll back to the previous release
     #[command(subcommand, after_help = SETTINGS)]
     Update(Update),
@@ -128,6 +130,10 @@ fn dispatch(command: Command) -> Result<()> {
         Command::Reset(args) => wipe::reset(host, &args)?,
         Command::Erase { yes } => wipe::erase(host, yes)?,
         Command::Template { yes } => crate::template::run(host, yes)?,
+        Command::SaveClock => {
+            hostos_timesync::save_clock().context("cannot write the hardware clock")?;
+            "the hardware clock is set".to_owned()
+        }
         Command::Update(update) => match update {
             Update::Status { format: Format::Text } => host.status()?.to_string(),
             Update::Status { format: Format::Json } => serde_json::to_string(&host.status()?)?,
