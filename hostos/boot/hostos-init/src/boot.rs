@@ -38,7 +38,8 @@ use crate::state_disk::StateDisk;
 use crate::units::UnitEvent;
 use crate::{
     bad_disk, clock, config, early, identity, installer, kernel_arguments, kernel_log, network, own_disk,
-    power, ready, reclaim, recovery, root_image, space, state, system, units, watchdog, wipe, workstation,
+    power, ready, reclaim, recovery, root_image, searches, space, state, system, units, watchdog, wipe,
+    workstation,
 };
 
 /// How long the machine waits after the cloud's metadata service has failed, before it restarts to try again.
@@ -318,10 +319,10 @@ async fn accompany(
             // No further events are needed.
             events.close();
         };
+        if let Err(error) = searches::start() {
+            reporter.warn(format!("workstations cannot find this computer: {error}"));
+        }
         if installer::is_running() {
-            if let Err(error) = installer::answer_searches() {
-                reporter.warn(format!("workstations cannot find this installer: {error}"));
-            }
             logins.greet().await;
             late.await;
             return std::future::pending().await;

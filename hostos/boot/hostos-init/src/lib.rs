@@ -30,6 +30,7 @@ mod reclaim;
 mod recovery;
 mod report;
 mod root_image;
+mod searches;
 mod settings;
 mod sleep;
 mod space;

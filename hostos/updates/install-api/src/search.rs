@@ -1,5 +1,8 @@
 //! How a workstation finds installers. It sends a [`request`] to UDP port [`PORT`] of a broadcast address or of one
 //! computer, and each installer replies with an [`Announcement`]. Nothing here is authenticated.
+//!
+//! A newly installed system may get another address than its installer had, so it replies too, while it has the file
+//! [`MARKER`]. Its reply begins differently, so that older workstations do not take it for an installer.
 
 use serde::{Deserialize, Serialize};
 
@@ -10,8 +13,12 @@ pub const PORT: u16 = 23760;
 /// requests with a forged sender cannot be used to amplify traffic.
 pub const DATAGRAM_SIZE: usize = 1200;
 
+/// The file that makes an installed system answer searches. The workstation removes it once the machine is created.
+pub const MARKER: &str = "/etc/rmachine/answer-searches";
+
 const REQUEST: &[u8] = b"rmachine installer?\n";
 const ANSWER: &[u8] = b"rmachine installer\n";
+const INSTALLED_ANSWER: &[u8] = b"rmachine installed\n";
 
 /// The datagram that installers answer.
 #[must_use]
@@ -47,14 +54,34 @@ impl Announcement {
     /// Encodes the announcement. Returns `None` if it is too long.
     #[must_use]
     pub fn to_datagram(&self) -> Option<Vec<u8>> {
-        let datagram = [ANSWER, &serde_json::to_vec(self).ok()?].concat();
+        self.encode(ANSWER)
+    }
+
+    /// Encodes the announcement of an installed system. Returns `None` if it is too long.
+    #[must_use]
+    pub fn to_installed_datagram(&self) -> Option<Vec<u8>> {
+        self.encode(INSTALLED_ANSWER)
+    }
+
+    fn encode(&self, prefix: &[u8]) -> Option<Vec<u8>> {
+        let datagram = [prefix, &serde_json::to_vec(self).ok()?].concat();
         (datagram.len() <= DATAGRAM_SIZE).then_some(datagram)
     }
 
     /// Parses an announcement. Control characters are refused, since the text is shown on terminals.
     #[must_use]
     pub fn parse(datagram: &[u8]) -> Option<Self> {
-        let found: Self = serde_json::from_slice(datagram.strip_prefix(ANSWER)?).ok()?;
+        Self::decode(datagram.strip_prefix(ANSWER)?)
+    }
+
+    /// Parses the announcement of an installed system, which has no login key.
+    #[must_use]
+    pub fn parse_installed(datagram: &[u8]) -> Option<Self> {
+        Self::decode(datagram.strip_prefix(INSTALLED_ANSWER)?)
+    }
+
+    fn decode(json: &[u8]) -> Option<Self> {
+        let found: Self = serde_json::from_slice(json).ok()?;
         let text = [found.macs.concat().as_str(), &found.model, &found.host_key, &found.login_key].concat();
         let is_valid = !found.macs.is_empty() && !text.contains(char::is_control);
         is_valid.then_some(found)
@@ -99,5 +126,14 @@ mod tests {
     fn keys_are_compared_without_their_comments() {
         assert!(announcement("").accepts("ssh-ed25519 LOGIN rmachine installer\n"));
         assert!(!announcement("").accepts("ssh-ed25519 OTHER"));
+    }
+
+    #[test]
+    fn an_installed_system_is_not_taken_for_an_installer() {
+        let own = announcement("NUC");
+        let installed = own.to_installed_datagram().unwrap();
+        assert_eq!(Announcement::parse(&installed), None);
+        assert_eq!(Announcement::parse_installed(&own.to_datagram().unwrap()), None);
+        assert_eq!(Announcement::parse_installed(&installed), Some(own));
     }
 }

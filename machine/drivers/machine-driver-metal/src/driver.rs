@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use install_api::search::MARKER;
 use machine_core::driver::{Driver, DriverError, MachineDir, Session, SshEndpoint};
 use machine_core::ports::ENGINE_PORT;
 use machine_provision::{Claim, check_engine, claim_and_provision, wait_for_login};
@@ -60,7 +61,11 @@ impl Driver for MetalDriver {
     fn create(&mut self, session: &Session<'_>, ignition: &[u8]) -> Result<(), DriverError> {
         self.allocate(session)?;
         let address = self.computer.ssh_address(session.place)?;
-        claim_and_provision(&|| wait_for_login(session, address, USER), self.claim, None, ignition, session)
+        claim_and_provision(&|| wait_for_login(session, address, USER), self.claim, None, ignition, session)?;
+        if self.claim == Claim::Created {
+            self.computer.login(session.place)?.root(&format!("rm -f {MARKER}"))?;
+        }
+        Ok(())
     }
 
     fn start(&mut self, session: &Session<'_>) -> Result<(), DriverError> {

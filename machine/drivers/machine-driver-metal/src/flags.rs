@@ -32,8 +32,7 @@ pub(crate) struct Metal {
     /// image of this version]
     #[arg(long, value_name = "IMAGE", requires = "metal_interface")]
     metal_image: Option<String>,
-    /// Address of each computer, if --ignition sets a static one or broadcasts
-    /// do not reach it
+    /// Address of each computer, if broadcasts do not reach it
     #[arg(long, value_name = "ADDRESS,…", value_delimiter = ',')]
     metal_address: Vec<Ipv4Addr>,
     /// Seconds that each boot may take in addition to --timeout [default: 900]

@@ -114,11 +114,11 @@ pub(crate) fn pin(found: &Found, machine: &MachineDir) -> Result<(), DriverError
         .map_err(|error| failed().source(error))
 }
 
-/// Returns whether the installer still has the pinned host key. The installer gets a new key at each boot, so a match
-/// means that the computer has not rebooted since its disk was written.
-pub(crate) fn is_pinned(found: &Found, machine: &MachineDir) -> bool {
+/// Returns whether an announced host key is the pinned key. An installer gets a new key at each boot, so for an
+/// installer a match means that the computer has not rebooted since its disk was written.
+pub(crate) fn is_pinned(host_key: &str, machine: &MachineDir) -> bool {
     let pinned = HostKey::from_known_hosts(
         &std::fs::read_to_string(machine.dir.join(KNOWN_HOSTS)).unwrap_or_default(),
     );
-    pinned.is_ok_and(|pinned| HostKey::from_public(&found.host_key).is_ok_and(|key| key == pinned))
+    pinned.is_ok_and(|pinned| HostKey::from_public(host_key).is_ok_and(|key| key == pinned))
 }

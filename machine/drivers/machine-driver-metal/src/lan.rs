@@ -41,6 +41,14 @@ pub(crate) struct Found {
     pub(crate) is_ours: bool,
 }
 
+/// The answers to one search.
+#[derive(Default)]
+pub(crate) struct Answers {
+    pub(crate) installers: Vec<Found>,
+    /// The newly installed systems, each with its address and the host key that it claims to have.
+    pub(crate) systems: Vec<(Ipv4Addr, String)>,
+}
+
 impl Lan {
     /// Prepares a search for installers. This starts no PXE server, so it needs no privileges.
     pub(crate) fn searching(store: &Path, interface: Option<&str>) -> Result<Self, DriverError> {
@@ -62,25 +70,15 @@ impl Lan {
         Ok(lan)
     }
 
-    /// Finds the installer on the computer with this MAC address. A firewall may drop the answers to a broadcast, so
+    /// Searches for the computer with this MAC address. A firewall may drop the answers to a broadcast, so
     /// two addresses are also queried directly: `hint`, and the address at which the PXE server saw the computer.
-    pub(crate) fn find(&self, mac: Mac, hint: Option<Ipv4Addr>) -> Result<Option<Found>, DriverError> {
+    pub(crate) fn search_for(&self, mac: Mac, hint: Option<Ipv4Addr>) -> Result<Answers, DriverError> {
         let seen = self.server.as_ref().and_then(|server| server.computer(mac)?.address);
-        let mut found = self.search(hint.into_iter().chain(seen))?;
-        found.retain(|installer| installer.macs.contains(&mac));
-        if let [first, second, ..] = &found[..] {
-            let message =
-                format!("two computers answer as {mac}, at {} and {}", first.address, second.address);
-            return Err(DriverError::failed(message).hint("switch off the one that you do not mean"));
-        }
-        Ok(found.pop())
+        self.search(hint.into_iter().chain(seen))
     }
 
-    /// All installers on the network and at the `hints`.
-    pub(crate) fn search(
-        &self,
-        hints: impl IntoIterator<Item = Ipv4Addr>,
-    ) -> Result<Vec<Found>, DriverError> {
+    /// Queries the whole network, and the `hints`.
+    pub(crate) fn search(&self, hints: impl IntoIterator<Item = Ipv4Addr>) -> Result<Answers, DriverError> {
         let search = || {
             let socket = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0))?;
             socket.set_broadcast(true)?;
@@ -104,22 +102,47 @@ impl Lan {
         Ok(addresses.collect())
     }
 
-    fn answers(&self, socket: &UdpSocket) -> io::Result<Vec<Found>> {
+    fn answers(&self, socket: &UdpSocket) -> io::Result<Answers> {
         socket.set_read_timeout(Some(ANSWER_TIME / 4))?;
         let start = Instant::now();
-        let mut found: Vec<Found> = Vec::new();
+        let mut answers = Answers::default();
         let mut buffer = [0; search::DATAGRAM_SIZE];
-        while start.elapsed() < ANSWER_TIME && found.len() < MAX_ANSWERS {
+        while start.elapsed() < ANSWER_TIME && answers.installers.len() + answers.systems.len() < MAX_ANSWERS
+        {
             let Ok((length, sender)) = socket.recv_from(&mut buffer) else { continue };
-            let Some(answer) = Announcement::parse(&buffer[..length]) else { continue };
             let IpAddr::V4(address) = sender.ip() else { continue };
+            if let Some(answer) = Announcement::parse_installed(&buffer[..length])
+                && answers.systems.iter().all(|(known, _)| *known != address)
+            {
+                answers.systems.push((address, answer.host_key));
+            }
+            let Some(answer) = Announcement::parse(&buffer[..length]) else { continue };
             let macs: Vec<Mac> = answer.macs.iter().filter_map(|mac| mac.parse().ok()).collect();
-            if !macs.is_empty() && found.iter().all(|other| other.host_key != answer.host_key) {
+            if !macs.is_empty() && answers.installers.iter().all(|other| other.host_key != answer.host_key) {
                 let is_ours = answer.accepts(&self.login_key);
-                found.push(Found { address, macs, model: answer.model, host_key: answer.host_key, is_ours });
+                answers.installers.push(Found {
+                    address,
+                    macs,
+                    model: answer.model,
+                    host_key: answer.host_key,
+                    is_ours,
+                });
             }
         }
-        Ok(found)
+        Ok(answers)
+    }
+}
+
+impl Answers {
+    /// Returns the installer on the computer with this MAC address.
+    pub(crate) fn installer(mut self, mac: Mac) -> Result<Option<Found>, DriverError> {
+        self.installers.retain(|installer| installer.macs.contains(&mac));
+        if let [first, second, ..] = &self.installers[..] {
+            let message =
+                format!("two computers answer as {mac}, at {} and {}", first.address, second.address);
+            return Err(DriverError::failed(message).hint("switch off the one that you do not mean"));
+        }
+        Ok(self.installers.pop())
     }
 }
 

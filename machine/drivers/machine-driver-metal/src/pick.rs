@@ -66,7 +66,7 @@ pub(crate) fn ask(
 
 fn visible(lan: &Lan, hint: Option<Ipv4Addr>) -> Result<Vec<Entry>, DriverError> {
     let mut entries = Vec::new();
-    for found in lan.search(hint)? {
+    for found in lan.search(hint)?.installers {
         let whose = if found.is_ours { "installer" } else { "another storage path's installer" };
         let description = format!("{whose} at {}, {}, {}", found.address, found.model, found.fingerprint());
         entries.push(Entry { mac: found.macs[0], host_key: Some(found.host_key), description, owner: None });

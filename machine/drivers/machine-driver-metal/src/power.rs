@@ -19,7 +19,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// timeout.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(300);
 /// The maximum number of addresses that are tried when several hosts on the network claim to be this computer.
-const MAX_CANDIDATES: usize = 4;
+pub(crate) const MAX_CANDIDATES: usize = 4;
 const POWER_OFF_AT_ONCE: &str = "echo o > /proc/sysrq-trigger";
 const BOOT_ID: &str = "cat /proc/sys/kernel/random/boot_id";
 

@@ -2,6 +2,7 @@
 //!
 //! Each stage is recorded before the step that depends on it, so the command may be killed anywhere.
 
+use std::net::Ipv4Addr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,6 +15,7 @@ use machine_pxe::installer::{Server, Stage as BootStage};
 
 use crate::controller::BootDevice;
 use crate::disk::{self, Choice};
+use crate::first_config::FirstConfig;
 use crate::flags::Options;
 use crate::installer::{self, Installer};
 use crate::lan::{Found, Lan};
@@ -54,9 +56,9 @@ impl Setup {
                 Running::Machine => {}
                 Running::Former(shell) => {
                     step(session, "erasing its data, and restarting");
-                    computer.config_digest = first_config::digest(&config);
+                    computer.config_digest.clone_from(&config.digest);
                     computer.advance(Stage::Former, machine)?;
-                    shell.root_with("hostos reset --yes --ignition -", config.as_bytes())?;
+                    shell.root_with("hostos reset --yes --ignition -", config.text.as_bytes())?;
                     computer.address = self.options.address.or(computer.address);
                 }
             }
@@ -65,7 +67,7 @@ impl Setup {
         if let Some(server) = &self.lan.server {
             computer.macs().for_each(|mac| server.installed(mac));
         }
-        if computer.config_digest != first_config::digest(&config) {
+        if computer.config_digest != config.digest {
             return Err(
                 DriverError::failed("it was installed with another `--ignition`").hint(start_over(session))
             );
@@ -86,18 +88,17 @@ impl Setup {
         computer: &mut Computer,
         session: &Session<'_>,
     ) -> Result<Option<Running>, DriverError> {
-        if computer.stage != Stage::Untouched {
-            for address in computer.address.into_iter().chain(self.options.address) {
-                let there = Computer { address: Some(address), ..computer.clone() };
-                if power::answers(&there)
-                    && let Ok(running) = system(&there, session)
-                {
-                    *computer = there;
-                    return Ok(Some(running));
-                }
-            }
+        let known = computer.address.into_iter().chain(self.options.address);
+        if let Some(running) = find_system(known, computer, session)? {
+            return Ok(Some(running));
         }
-        Ok(self.lan.find(self.mac, self.options.address.or(computer.address))?.map(Running::Installer))
+        let answers = self.lan.search_for(self.mac, self.options.address.or(computer.address))?;
+        let announced = answers.systems.iter().filter(|(_, key)| installer::is_pinned(key, session.place));
+        let announced = announced.map(|(address, _)| *address).take(power::MAX_CANDIDATES);
+        if let Some(running) = find_system(announced, computer, session)? {
+            return Ok(Some(running));
+        }
+        Ok(answers.installer(self.mac)?.map(Running::Installer))
     }
 
     fn wait_for_computer(
@@ -208,7 +209,7 @@ impl Setup {
         &self,
         computer: &mut Computer,
         found: &Found,
-        config: &str,
+        config: &FirstConfig,
         session: &Session<'_>,
     ) -> Result<(), DriverError> {
         step(
@@ -246,14 +247,14 @@ impl Setup {
         computer.model.clone_from(&found.model);
         computer.address = Some(self.options.address.unwrap_or(found.address));
         computer.disk = Some(choice.stable_name().to_owned());
-        computer.config_digest = first_config::digest(config);
+        computer.config_digest.clone_from(&config.digest);
         computer.advance(Stage::Writing, session.place)?;
         step(session, &format!("installing on {}", choice.disk.path));
         // Always wipe the machine's own disk. It may look empty while an installation from an interrupted command is
         // still writing to it.
         let wipe = choice.is_own || choice.needs_consent();
         let release = self.lan.server.as_ref().map(Server::release_url);
-        installer.install(&choice.disk.path, wipe, release.as_deref(), config)
+        installer.install(&choice.disk.path, wipe, release.as_deref(), &config.text)
     }
 
     fn choose_disk<'a>(
@@ -291,7 +292,7 @@ impl Setup {
         let mut is_restarted = false;
         let has_booted = deadline.until(|| match self.observe(computer, session)? {
             Some(Running::Machine) => Ok(true),
-            Some(Running::Installer(found)) if !installer::is_pinned(&found, session.place) => Err(
+            Some(Running::Installer(found)) if !installer::is_pinned(&found.host_key, session.place) => Err(
                 DriverError::failed("it has booted the installer again instead of its disk").hint(format!(
                     "put the disk first in its boot order, and restart it\nhint: {}",
                     start_over(session)
@@ -328,6 +329,31 @@ impl Setup {
             Err(error) => Err(late.source(error)),
         }
     }
+}
+
+/// Looks for the installed system at `addresses`, and records the address at which it accepts the login.
+fn find_system(
+    addresses: impl Iterator<Item = Ipv4Addr>,
+    computer: &mut Computer,
+    session: &Session<'_>,
+) -> Result<Option<Running>, DriverError> {
+    if computer.stage == Stage::Untouched {
+        return Ok(None);
+    }
+    for address in addresses {
+        let there = Computer { address: Some(address), ..computer.clone() };
+        if power::answers(&there)
+            && let Ok(running) = system(&there, session)
+        {
+            if computer.address != there.address {
+                step(session, &format!("it answers at {address}"));
+                computer.address = there.address;
+                computer.advance(computer.stage, session.place)?;
+            }
+            return Ok(Some(running));
+        }
+    }
+    Ok(None)
 }
 
 /// Finds out which system is running, by logging in with the machine's key.
