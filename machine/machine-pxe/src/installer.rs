@@ -86,6 +86,11 @@ impl Server {
         self.installer.release_url()
     }
 
+    /// Adds kernel arguments for this computer's installer, and leaves out some of the release's own.
+    pub fn set_kernel_arguments(&self, mac: Mac, append: &[String], delete: &[String]) {
+        self.installer.set_kernel_arguments(mac, append, delete);
+    }
+
     /// Boots this computer into the installer, from its next request on.
     pub fn pick(&self, mac: Mac) {
         self.installer.computers().pick(mac);

@@ -72,12 +72,16 @@ pub(crate) fn reset_config() -> Result<Option<Source>, DiskError> {
 
 /// Makes the boot loader pass these kernel arguments, starting with the next boot. They also apply to later releases.
 pub(crate) fn set_kernel_arguments(arguments: &KernelArguments) -> Result<(), DiskError> {
-    let split = |line: &str| line.split_whitespace().map(str::to_owned).collect();
+    let split = |line: &str| line.split_whitespace().map(str::to_owned).collect::<Vec<_>>();
     open(paths::BOOT_DISK)?.change_state(|state| {
         if let Some(changed) = arguments.change(&state.append.join(" ")) {
             state.append = split(&changed);
         }
-        state.remove = split(&arguments.should_not_exist.join(" "));
+        // The installation may have removed arguments too.
+        state
+            .remove
+            .retain(|old| !arguments.should_not_exist.contains(old) && !arguments.should_exist.contains(old));
+        state.remove.extend(split(&arguments.should_not_exist.join(" ")));
     })
 }
 

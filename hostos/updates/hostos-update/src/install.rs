@@ -16,7 +16,7 @@ use clap::Args;
 use hostos_hardware::{boot_drivers, boot_entry, disks};
 use hostos_stage1::drivers::Drivers;
 use install_api::takeover::{DRIVERS_FILE, DRIVERS_IN_ROOT};
-use update_core::{kernel_argument, paths};
+use update_core::{BootState, Slot, kernel_argument, paths};
 
 use crate::host::Host;
 use crate::{config, source, updater};
@@ -59,6 +59,9 @@ pub(crate) struct Install {
     /// Add a kernel argument
     #[arg(long, value_name = "ARGUMENT")]
     pub(crate) append_karg: Vec<String>,
+    /// Leave out a kernel argument, such as console=ttyS0
+    #[arg(long, value_name = "ARGUMENT")]
+    pub(crate) delete_karg: Vec<String>,
     /// Overwrite a disk that holds data
     #[arg(long)]
     pub(crate) wipe: bool,
@@ -130,9 +133,8 @@ pub(crate) fn install(host: &Host, args: &Install, line: &str) -> Result<String>
     if is_for_this_computer {
         check_drivers(host, &path, &release)?;
     }
-    let manifest = release.manifest();
-    let kernel_arguments = [lasting_arguments(line, &manifest.cmdline), args.append_karg.clone()].concat();
-    let options = InstallOptions { kernel_arguments, config, format_state: keeps_state };
+    let BootState { append, remove, .. } = kernel_arguments(args, line, &release.manifest().cmdline)?;
+    let options = InstallOptions { kernel_arguments: append, config, format_state: keeps_state };
     let write = || {
         let installation =
             Installation::begin_request(device, &release, &options, request.or(fulfilled.as_deref()))?;
@@ -141,6 +143,9 @@ pub(crate) fn install(host: &Host, args: &Install, line: &str) -> Result<String>
             state::copy(host, installation.medium(), &path)?;
         }
         let mut disk = installation.finish()?;
+        if !remove.is_empty() {
+            disk.change_state(|state| state.remove = remove)?;
+        }
         if is_for_this_computer {
             // Give the disk its id now, so that the first boot cannot confuse it with a USB stick that was never booted
             // and so has no id either.
@@ -240,6 +245,27 @@ fn add_boot_entry(host: &Host, partition: &EfiPartition) {
             "warning: cannot write the UEFI boot entry: {error}; if the disk does not boot, add it in the firmware's setup"
         );
     }
+}
+
+/// Returns how the new disk's kernel arguments differ from the release's own (`of_release`). `line` is the kernel
+/// command line of this boot.
+fn kernel_arguments(args: &Install, line: &str, of_release: &str) -> Result<BootState> {
+    let mut state = BootState { append: lasting_arguments(line, of_release), ..BootState::new(Slot::A) };
+    for unwanted in &args.delete_karg {
+        if of_release.split_whitespace().any(|own| own == unwanted) {
+            state.remove.push(unwanted.clone());
+        } else {
+            ensure!(
+                state.append.contains(unwanted),
+                "there is no kernel argument `{unwanted}` to delete; the release has `{of_release}`"
+            );
+        }
+    }
+    // An installer that was booted with the added arguments has them already.
+    state.append.retain(|own| !args.append_karg.contains(own) && !args.delete_karg.contains(own));
+    state.append.extend_from_slice(&args.append_karg);
+    state.to_sector().context("the kernel arguments cannot be stored")?;
+    Ok(state)
 }
 
 /// Returns the kernel arguments that the owner added, such as a console. These are the arguments in `line`, except for

@@ -10,6 +10,7 @@ use machine_driver::CreateRequest;
 use machine_pxe::Mac;
 
 use crate::controller::Address;
+use crate::kernel_arguments::KernelArguments;
 use crate::record::{Computer, Stage};
 
 #[derive(Debug, Args)]
@@ -35,6 +36,13 @@ pub(crate) struct Metal {
     /// Address of each computer, if broadcasts do not reach it
     #[arg(long, value_name = "ADDRESS,…", value_delimiter = ',')]
     metal_address: Vec<Ipv4Addr>,
+    /// Add a kernel argument, such as console=ttyS1, to the installed system and
+    /// to a network boot of the installer
+    #[arg(long, value_name = "ARGUMENT")]
+    metal_append_karg: Vec<String>,
+    /// Leave out one of the image's kernel arguments, such as console=ttyS0
+    #[arg(long, value_name = "ARGUMENT")]
+    metal_delete_karg: Vec<String>,
     /// Seconds that each boot may take in addition to --timeout [default: 900]
     #[arg(long, value_name = "SECONDS")]
     metal_boot_timeout: Option<u32>,
@@ -98,6 +106,7 @@ impl Metal {
             }
             computer.controller = Some(address);
         }
+        self.store_kernel_arguments(computer)?;
         computer.boot_timeout = self.metal_boot_timeout.or(computer.boot_timeout);
         Ok(Options {
             password: position.shared("--metal-controller-password-file", &self.passwords()?)?,
@@ -107,6 +116,25 @@ impl Metal {
             interface: self.metal_interface,
             image: self.metal_image,
         })
+    }
+
+    /// Replaces the stored kernel arguments if any are given. Otherwise `reinstall` and a repeated command keep them.
+    fn store_kernel_arguments(&self, computer: &mut Computer) -> Result<(), DriverError> {
+        let given = KernelArguments {
+            append: self.metal_append_karg.clone(),
+            delete: self.metal_delete_karg.clone(),
+        };
+        if given != KernelArguments::default() && given != computer.kernel_arguments {
+            if matches!(computer.stage, Stage::Installed | Stage::Former) {
+                return Err(DriverError::check("its disk is installed already, with other kernel arguments")
+                    .hint(
+                        "leave the arguments out, or remove the machine and create it with `--metal-erase`",
+                    ));
+            }
+            computer.kernel_arguments = given;
+        }
+        let checked = computer.kernel_arguments.check();
+        checked.map_err(|reason| DriverError::check(format!("the kernel arguments are not valid: {reason}")))
     }
 
     fn passwords(&self) -> Result<Vec<String>, DriverError> {

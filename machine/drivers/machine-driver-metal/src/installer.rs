@@ -8,6 +8,7 @@ use machine_core::files::KNOWN_HOSTS;
 use machine_ssh::{HostKey, Target};
 use tokio::runtime::Runtime;
 
+use crate::kernel_arguments::KernelArguments;
 use crate::lan::Found;
 use crate::{SSH_PORT, wait};
 
@@ -59,9 +60,12 @@ impl<'a> Installer<'a> {
         disk: &str,
         wipe: bool,
         release: Option<&str>,
+        arguments: &KernelArguments,
         config: &str,
     ) -> Result<(), DriverError> {
+        let flags = arguments.flags();
         let mut words = vec!["hostos", "install", disk, "--ignition", "-"];
+        words.extend(flags.iter().map(String::as_str));
         words.extend(release.into_iter().flat_map(|url| ["--release", url]));
         if wipe {
             words.push("--wipe");

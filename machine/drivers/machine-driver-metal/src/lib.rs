@@ -13,6 +13,7 @@ mod driver;
 mod first_config;
 mod flags;
 mod installer;
+mod kernel_arguments;
 mod kind;
 mod lan;
 mod owner;

@@ -79,7 +79,11 @@ impl Plan {
         // Let the boot server answer the computer at once, because the firmware may be about to give up on network
         // boot.
         if let Some(server) = &lan.server {
-            computer.macs().for_each(|mac| server.pick(mac));
+            let arguments = &computer.kernel_arguments;
+            for mac in computer.macs() {
+                server.set_kernel_arguments(mac, &arguments.append, &arguments.delete);
+                server.pick(mac);
+            }
         }
         Ok(Setup { options: self.options.clone(), lan, mac, arch: self.arch })
     }

@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use crate::controller::{Address, Controller, REQUEST_TIMEOUT};
+use crate::kernel_arguments::KernelArguments;
 use crate::wait::Deadline;
 use crate::{SSH_PORT, USER};
 
@@ -65,6 +66,8 @@ pub(crate) struct Computer {
     pub(crate) controller: Option<Address>,
     pub(crate) controller_fingerprint: Option<String>,
     pub(crate) boot_timeout: Option<u32>,
+    #[serde(flatten)]
+    pub(crate) kernel_arguments: KernelArguments,
     /// Whether this data came from a cluster's store, where a manager could have changed the controller's address.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_from_cluster: bool,

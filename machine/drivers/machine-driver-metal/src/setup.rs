@@ -254,7 +254,13 @@ impl Setup {
         // still writing to it.
         let wipe = choice.is_own || choice.needs_consent();
         let release = self.lan.server.as_ref().map(Server::release_url);
-        installer.install(&choice.disk.path, wipe, release.as_deref(), &config.text)
+        installer.install(
+            &choice.disk.path,
+            wipe,
+            release.as_deref(),
+            &computer.kernel_arguments,
+            &config.text,
+        )
     }
 
     fn choose_disk<'a>(

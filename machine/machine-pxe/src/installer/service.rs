@@ -1,5 +1,6 @@
 //! Builds the responses of the installer's boot server. This module does no network I/O.
 
+use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -27,6 +28,8 @@ pub(super) struct Installer {
     signed: Option<SignedLoaders>,
     files: FileCache,
     computers: Mutex<Computers>,
+    /// The kernel arguments of the computers that do not get the release's own unchanged.
+    arguments: Mutex<BTreeMap<Mac, String>>,
 }
 
 impl Installer {
@@ -39,7 +42,17 @@ impl Installer {
         let base = format!("http://{address}:{HTTP_PORT}");
         let signed = SignedLoaders::of_release(&options.release_dir, &base)?;
         let files = FileCache::default();
-        Ok(Self { address, base, options, manifest, arch, signed, files, computers: Mutex::default() })
+        Ok(Self {
+            address,
+            base,
+            options,
+            manifest,
+            arch,
+            signed,
+            files,
+            computers: Mutex::default(),
+            arguments: Mutex::default(),
+        })
     }
 
     pub(super) fn computers(&self) -> MutexGuard<'_, Computers> {
@@ -48,6 +61,13 @@ impl Installer {
 
     pub(super) fn release_url(&self) -> String {
         format!("{}/assets/release", self.base)
+    }
+
+    pub(super) fn set_kernel_arguments(&self, mac: Mac, append: &[String], delete: &[String]) {
+        let mut words: Vec<&str> = self.manifest.cmdline.split_whitespace().collect();
+        words.retain(|word| delete.iter().all(|unwanted| unwanted != word));
+        words.extend(append.iter().map(String::as_str));
+        self.arguments.lock().unwrap_or_else(PoisonError::into_inner).insert(mac, words.join(" "));
     }
 
     /// Why this firmware cannot start the release.
@@ -60,9 +80,12 @@ impl Installer {
     fn boot(&self, mac: Mac) -> Boot {
         let release = self.release_url();
         let absolute = |file: &str| format!("{release}/{file}");
+        let own = self.arguments.lock().unwrap_or_else(PoisonError::into_inner).get(&mac).cloned();
         let args = format!(
             "{} {KERNEL_ARGUMENT} rmachine.install.release={release} ignition.config.url={}/config?mac={mac} {}",
-            self.manifest.cmdline, self.base, self.options.cmdline
+            own.as_ref().unwrap_or(&self.manifest.cmdline),
+            self.base,
+            self.options.cmdline
         );
         Boot {
             kernel: absolute(&self.manifest.kernel),

@@ -75,3 +75,17 @@ fn only_the_files_of_the_release_are_served() {
         assert_eq!(installer.http(&format!("/assets/release/{file}"), SYSTEM).status, status, "{file}");
     }
 }
+
+#[test]
+fn each_computer_has_its_own_kernel_arguments() {
+    let dir = tempfile::tempdir().unwrap();
+    let installer = installer(dir.path());
+    installer.set_kernel_arguments(MAC, &["console=ttyS1".into()], &["quiet".into()]);
+    for (mac, expected) in [(MAC, "console=ttyS1"), (Mac([2; 6]), "quiet")] {
+        installer.computers().pick(mac);
+        installer.dhcp(67, &ask(mac, 1, &[PXE])).unwrap();
+        let script =
+            String::from_utf8(installer.http(&format!("/ipxe?mac={mac}"), FIRMWARE).body.to_vec()).unwrap();
+        assert!(script.contains(&format!("initrd=initrd {expected} rmachine.installer=1")), "{script}");
+    }
+}

@@ -70,6 +70,31 @@ fn an_installed_disk_is_installed_again_once_for_each_request() {
     assert_eq!(machine.disk().state().unwrap().append, [""; 0]);
 }
 
+#[test]
+fn kernel_arguments_are_added_once_and_deleted_only_if_they_exist() {
+    let machine = with_host_key_and_config();
+    machine.publish("2.0.0");
+    let path = |name: &str| Some(machine.host.path(name).display().to_string());
+    let run = |deleted: &[&str]| {
+        let args = Install {
+            device: path("disk"),
+            release: path("source/2.0.0/vm"),
+            ignition: Some(machine.host.path("good.ign")),
+            wipe: true,
+            append_karg: vec!["console=ttyS1".into()],
+            delete_karg: deleted.iter().map(|it| (*it).to_owned()).collect(),
+            ..Install::default()
+        };
+        install::install(&machine.host, &args, "console=ttyS1 kept dropped")
+    };
+    assert!(run(&["typo"]).unwrap_err().to_string().contains("no kernel argument `typo`"));
+    assert_eq!(machine.disk().verify(Slot::A).unwrap().id().version, "1.0.0");
+    run(&["console=ttyS0", "dropped"]).unwrap();
+    let state = machine.disk().state().unwrap();
+    assert_eq!(state.append, ["kept", "console=ttyS1"]);
+    assert_eq!(state.remove, ["console=ttyS0"]);
+}
+
 fn with_host_key_and_config() -> Machine {
     let machine = Machine::new();
     machine.write("/etc/ssh/ssh_host_ed25519_key", "HOSTKEY");
