@@ -1,4 +1,5 @@
 //! Parses `ip=` and `nameserver=` on the kernel command line, in both the kernel's and dracut's syntax. It does no I/O.
+//! Bonds and VLANs are in [`crate::virtual_link`].
 //!
 //! ```text
 //! ip=METHOD
@@ -10,14 +11,16 @@ use std::net::{IpAddr, Ipv4Addr};
 
 use crate::dhcp::message::class_prefix;
 use crate::file::{Dhcp6Start, Match, NetworkFile, Prefix, StaticAddress, StaticRoute, mac};
+use crate::virtual_link::VirtualLink;
 
 /// The network arguments of dracut that are not supported. They cause a warning.
-const UNSUPPORTED: [&str; 6] = ["bond", "bridge", "ifname", "rd.route", "team", "vlan"];
+const UNSUPPORTED: [&str; 4] = ["bridge", "ifname", "rd.route", "team"];
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct CommandLine {
     /// The configuration of each card.
     pub(crate) files: Vec<NetworkFile>,
+    pub(crate) links: Vec<VirtualLink>,
     pub(crate) dns: Vec<IpAddr>,
     pub(crate) hostname: Option<String>,
 }
@@ -36,6 +39,8 @@ impl CommandLine {
         for (key, value) in arguments {
             let result = match key {
                 "ip" => parse_ip(value, &boot_card).map(|file| all.add(file)),
+                "bond" => VirtualLink::bond(value).map(|link| all.links.push(link)),
+                "vlan" => VirtualLink::vlan(value).map(|link| all.links.push(link)),
                 "nameserver" => address(value).map(|server| all.dns.extend(server)),
                 _ if UNSUPPORTED.contains(&key) => Err("use .network and .netdev files instead".to_owned()),
                 _ => Ok(()),
@@ -233,7 +238,13 @@ mod tests {
             ("ip=off", "neither an address"),
             ("ip=eth0:dhcp:big", "`big` is neither"),
             ("nameserver=dns.test", "IP address"),
-            ("vlan=eth0.5:eth0", ".netdev"),
+            ("bridge=br0:eth0", ".netdev"),
+            ("vlan=eth0.5", "NAME:PARENT"),
+            ("vlan=office:eth0", "the VLAN's id"),
+            ("vlan=eth0.5000:eth0", "up to 4094"),
+            ("bond=bond0:eth0,,eth1", "cannot be on"),
+            ("bond=bond0:eth0:mode=lacp", "802.3ad"),
+            ("bond=bond0:eth0:colour=red", "`colour` is not"),
         ] {
             let (parsed, warnings) = CommandLine::parse(line);
             assert_eq!(parsed, CommandLine::default());

@@ -9,7 +9,7 @@ use crate::command_line::CommandLine;
 use crate::devices::Device;
 use crate::file::{Identity, LinkFacts, NetDev, NetworkFile, Stacking};
 use crate::links::Link;
-use crate::names;
+use crate::{names, virtual_link};
 
 /// The directories that are searched for files. A file overrides one of the same name in an earlier directory.
 const DIRECTORIES: &[&str] = &["/usr/lib/systemd/network", "/run/systemd/network", "/etc/systemd/network"];
@@ -34,11 +34,16 @@ impl Configuration {
         (all, warnings)
     }
 
-    /// Adds the settings from the kernel arguments `ip=` and `nameserver=`, and returns warnings. If both `ip=` and a
-    /// `.network` file configure a network card, the file takes precedence.
+    /// Adds the settings from the kernel arguments `ip=`, `bond=`, `vlan=` and `nameserver=`, and returns warnings. If
+    /// both an argument and a file configure a link, the file takes precedence.
     pub fn add_command_line(&mut self, line: &str) -> Vec<String> {
-        let (CommandLine { files, dns, hostname }, warnings) = CommandLine::parse(line);
-        self.files.extend(files.into_iter().map(|file| (file, Stacking::default())));
+        let (CommandLine { files, links, dns, hostname }, warnings) = CommandLine::parse(line);
+        self.files.extend(virtual_link::stack(files, &links));
+        for link in links {
+            if self.netdevs.iter().all(|netdev| netdev.name != link.netdev.name) {
+                self.netdevs.push(link.netdev);
+            }
+        }
         self.dns = dns;
         self.hostname = hostname;
         warnings

@@ -24,6 +24,7 @@ mod names;
 pub mod ra;
 pub mod resolver;
 mod routes;
+mod virtual_link;
 
 pub use configuration::Configuration;
 pub use control::{CONTROL_SOCKET, networkctl};

@@ -34,7 +34,9 @@ fn describe(name: String) -> Card {
     let directory = Path::new(CLASS).join(&name);
     let driver = fs::read_link(directory.join("device/driver")).unwrap_or_default();
     let mut card = Card::default();
-    card.mac = text(directory.join("address"));
+    // The ports of a bond all show the bond's address, but the firmware and the user know a card by its own.
+    let own = directory.join("bonding_slave/perm_hwaddr");
+    card.mac = text(if own.exists() { own } else { directory.join("address") });
     card.driver = driver.file_name().unwrap_or_default().to_string_lossy().into_owned();
     card.connected = text(directory.join("carrier")) == "1";
     card.addresses = addresses(&name);
