@@ -57,8 +57,7 @@ pub(crate) struct Reinstall {
     #[arg(long)]
     metal_erase: bool,
     /// New address of the computer.
-    /// Needed if --ignition sets a static address, or if broadcasts do not reach the
-    /// computer
+    /// Needed if broadcasts do not reach the computer
     #[arg(long, value_name = "ADDRESS")]
     metal_address: Option<String>,
     #[command(flatten)]

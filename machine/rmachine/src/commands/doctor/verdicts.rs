@@ -351,12 +351,16 @@ fn clocks(facts: &Facts) -> Vec<Verdict> {
     let warning = |(name, offset): &(&MachineName, i64)| {
         let direction = if *offset > 0 { "ahead of" } else { "behind" };
         let detail = format!("`{name}` is {} s {direction} this workstation", offset.abs());
-        verdict(
-            Level::Warning,
-            "clock",
-            detail,
-            format!("run `rmachine restart {name}`; if it stays, {SYNCHRONIZE}"),
-        )
+        // Only a local machine gets this workstation's time when it starts.
+        let remedy = if machines(facts).any(|(other, it)| other == *name && it.is_local) {
+            format!("run `rmachine restart {name}`; if it stays, {SYNCHRONIZE}")
+        } else {
+            format!(
+                "{SYNCHRONIZE}; if it stays, give `{name}` a time server, or set its clock with `date -s` and, on our \
+                 image, `hostos save-clock`"
+            )
+        };
+        verdict(Level::Warning, "clock", detail, remedy)
     };
     let all: Vec<_> =
         offsets.iter().filter(|(_, offset)| offset.abs() > MAX_CLOCK_OFFSET).map(warning).collect();

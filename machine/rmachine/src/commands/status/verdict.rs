@@ -215,7 +215,8 @@ fn of_clocks(machines: &[MachineReport]) -> Vec<String> {
             let direction = if seconds > 0 { "ahead of" } else { "behind" };
             problems.push(format!(
                 "the clock of `{name}` is {} min {direction} that of `{reference}`: give it a time server, or run \
-                 `rmachine ssh {name} sudo date -s @$(rmachine ssh {reference} date +%s)`",
+                 `rmachine ssh {name} sudo date -s @$(rmachine ssh {reference} date +%s)`; on our image, \
+                 `sudo hostos save-clock` then keeps the time through a restart",
                 (seconds.abs() + 30) / 60
             ));
         }

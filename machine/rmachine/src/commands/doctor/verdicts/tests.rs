@@ -130,6 +130,7 @@ fn each_fault_is_one_verdict_with_its_remedy() {
         (|it| dev(it).port_warnings.push("port 80 is closed".into()), "ports", Warning, "port ls dev"),
         (|it| dev(it).port_warnings.push("only root may open port 80".into()), "ports", Warning, "sysctl"),
         (|it| dev(it).engine = Some(Ok(-3600)), "clock", Warning, "restart dev"),
+        (|it| (dev(it).engine, dev(it).is_local) = (Some(Ok(7200)), false), "clock", Warning, "save-clock"),
         (|it| it.now -= Duration::days(400), "clock", Error, "set-ntp"),
         (|it| stored(it).free_bytes = 5 * GB - 1, "disk", Warning, "rmachine prune"),
         (|it| stored(it).free_bytes = GB - 1, "disk", Error, "rmachine prune"),
