@@ -20,6 +20,26 @@ pub fn parse(source: &[u8], path: &Path, files_dir: Option<&Path>) -> Result<Par
     Ok(parsed)
 }
 
+/// Returns whether a user might be able to log in to a machine that has only this config. A config that includes
+/// another config, or that changes a console's login, gets the benefit of the doubt.
+#[must_use]
+pub fn may_allow_login(parsed: &Parsed) -> bool {
+    let config = &parsed.config;
+    let includes = &config.ignition.config;
+    let has_credential = config.passwd.users.iter().any(|user| {
+        let has_password = user.password_hash.as_ref().is_some_and(|hash| !hash.starts_with(['!', '*']));
+        has_password || !user.ssh_authorized_keys.is_empty()
+    });
+    let has_login_file = config
+        .storage
+        .files
+        .iter()
+        .any(|file| ["/.ssh/", "/etc/shadow"].iter().any(|part| file.path.contains(part)));
+    let has_console = config.systemd.units.iter().any(|unit| unit.name.contains("getty@"));
+    let has_include = !includes.merge.is_empty() || includes.replace.source.is_some();
+    has_credential || has_login_file || has_console || has_include
+}
+
 /// Returns the source of local files for the config at `path`. A config from a pipe has no directory of its own.
 #[must_use]
 pub fn files_of(path: &Path, files_dir: Option<&Path>) -> Box<dyn Files> {
@@ -162,6 +182,25 @@ mod tests {
         for path in examples {
             let parsed = parse(&fs::read(&path).unwrap(), &path, None).unwrap();
             assert_eq!([parsed.ineffective(), parsed.warnings].concat(), []);
+        }
+    }
+
+    #[test]
+    fn a_login_needs_a_key_a_password_or_another_config() {
+        for (rest, expected) in [
+            ("storage: {files: [{path: /etc/motd}]}", false),
+            ("passwd: {users: [{name: core}]}", false),
+            ("passwd: {users: [{name: core, password_hash: '!'}]}", false),
+            ("passwd: {users: [{name: core, ssh_authorized_keys: [ssh-ed25519 AAAA]}]}", true),
+            ("storage: {files: [{path: /home/core/.ssh/authorized_keys}]}", true),
+            ("ignition: {config: {merge: [{source: 'https://example.com/a.ign'}]}}", true),
+        ] {
+            let text = format!("variant: fcos\nversion: 1.5.0\n{rest}");
+            assert_eq!(
+                may_allow_login(&parse(text.as_bytes(), Path::new("-"), None).unwrap()),
+                expected,
+                "{rest}"
+            );
         }
     }
 }

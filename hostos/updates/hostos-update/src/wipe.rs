@@ -21,6 +21,9 @@ pub(crate) struct Reset {
     /// Confirm that the machine's data will be erased
     #[arg(long)]
     pub(crate) yes: bool,
+    /// Accept a config that has no ssh key or password
+    #[arg(long)]
+    pub(crate) without_login: bool,
 }
 
 pub(crate) fn reset(host: &Host, args: &Reset) -> Result<String> {
@@ -29,6 +32,11 @@ pub(crate) fn reset(host: &Host, args: &Reset) -> Result<String> {
         "a reset removes this machine's containers, volumes and settings; add --yes to confirm"
     );
     let config = config::read(&args.ignition, Some(host))?;
+    ensure!(
+        args.without_login
+            || config_file::may_allow_login(&config_file::parse(&config, &args.ignition, None)?),
+        "the config has no ssh key or password, so the reset would lock you out; add a key, or pass --without-login"
+    );
     request(host, |disk| disk.request_reset(&config))?;
     host.shut_down_soon("reboot")?;
     Ok("the machine restarts as a fresh installation".to_owned())

@@ -151,11 +151,17 @@ fn a_boot_disk_is_the_source_of_another() {
 fn a_wipe_is_requested_only_with_consent_and_a_valid_config() {
     let machine = with_host_key_and_config();
     machine.write("bad.ign", "{");
-    let reset = |config, yes| wipe::reset(&machine.host, &Reset { ignition: machine.host.path(config), yes });
+    machine.write("key.ign", "#cloud-config\nssh_authorized_keys: [ssh-ed25519 AAAA]");
+    let request = |config, yes, without_login| {
+        wipe::reset(&machine.host, &Reset { ignition: machine.host.path(config), yes, without_login })
+    };
+    let reset = |config, yes| request(config, yes, true);
+    assert!(request("good.ign", true, false).unwrap_err().to_string().contains("lock you out"));
     assert!(reset("good.ign", false).is_err() && reset("bad.ign", true).is_err());
     assert!(wipe::erase(&machine.host, false).is_err());
     assert_eq!(machine.disk().requested_wipe().unwrap(), None);
     reset("good.ign", true).unwrap();
+    request("key.ign", true, false).unwrap();
     assert_eq!(machine.disk().requested_wipe().unwrap(), Some(Wipe::Reset));
     assert!(config_of(&machine.disk()).contains("HOSTKEY"));
 

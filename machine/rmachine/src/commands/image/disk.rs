@@ -138,5 +138,12 @@ fn read_config(path: &Path, files_dir: Option<&Path>) -> Result<Vec<u8>, Failure
     let name = path.display().to_string();
     let text =
         text_input::read(path).map_err(|error| Failure::because(format!("could not read {name}"), &error))?;
-    Ok(ignition::check(&text, path, files_dir)?.to_ignition(text).into_bytes())
+    let parsed = ignition::check(&text, path, files_dir)?;
+    // This is not an error, because a config drive or a cloud can still supply keys.
+    if !config_file::may_allow_login(&parsed) {
+        eprintln!(
+            "warning: {name} has no ssh key or password, so you can log in only if the platform supplies a key"
+        );
+    }
+    Ok(parsed.to_ignition(text).into_bytes())
 }
