@@ -1,11 +1,12 @@
 //! The `metal` image finds the drivers of a server's disk controllers and network cards by itself.
 
 use anyhow::{Result, ensure};
+use install_api::Hardware;
 use system_tests::{Plain, Release};
 
 /// The disk controllers. Each entry has the controller's kernel driver, and the QEMU devices that attach a disk through
 /// that controller. Each drive is named after its driver.
-const CONTROLLERS: [(&str, &str); 6] = [
+const CONTROLLERS: [(&str, &str); 7] = [
     ("nvme", "nvme,serial=1"),
     ("ahci", "ich9-ahci,id=sata ide-hd,bus=sata.0"),
     ("megaraid_sas", "megasas-gen2,id=raid scsi-hd,bus=raid.0"),
@@ -13,7 +14,10 @@ const CONTROLLERS: [(&str, &str); 6] = [
     ("mptsas", "mptsas1068,id=sas scsi-hd,bus=sas.0,wwn=0x5000000000000001"),
     ("vmw_pvscsi", "pvscsi,id=vmware scsi-hd,bus=vmware.0"),
     ("usb-storage", "qemu-xhci,id=usb usb-storage,bus=usb.0"),
+    (NOT_FOR_BOOTING, "dc390,id=old scsi-hd,bus=old.0"),
 ];
+/// The only one of these drivers that the initramfs of a boot disk lacks.
+const NOT_FOR_BOOTING: &str = "am53c974";
 /// The network cards, each as its kernel driver and its QEMU device.
 const CARDS: [(&str, &str); 5] = [
     ("e1000", "e1000"),
@@ -39,7 +43,7 @@ const SURVEY: &str = r#"
     done"#;
 
 #[test]
-fn metal_reads_six_kinds_of_disk_and_gets_a_lease_on_five_kinds_of_card() -> Result<()> {
+fn metal_reads_seven_kinds_of_disk_and_gets_a_lease_on_five_kinds_of_card() -> Result<()> {
     let mut machine = Plain::of(Release::metal()?)?.memory(1024);
     for (driver, devices) in CONTROLLERS {
         let mut content = format!("disk-of-{driver}\n").into_bytes();
@@ -74,9 +78,13 @@ fn metal_reads_six_kinds_of_disk_and_gets_a_lease_on_five_kinds_of_card() -> Res
         };
         let missing: Vec<_> = expected.iter().filter(|device| !is_found(device)).collect();
         if missing.is_empty() {
-            return Ok(());
+            break;
         }
         ensure!(start.elapsed().as_secs() < 60, "{missing:?} are not in:\n{survey}\n{}", running.console());
         std::thread::sleep(std::time::Duration::from_secs(1));
     }
+    let hardware: Hardware = serde_json::from_str(&running.as_root("hostos hardware --json")?.stdout)?;
+    let lacking: Vec<_> = hardware.disks.iter().flat_map(|disk| &disk.missing_drivers).collect();
+    ensure!(lacking == [NOT_FOR_BOOTING], "{hardware}");
+    Ok(())
 }
