@@ -33,9 +33,10 @@ pub enum RegistryError {
     /// The machine was removed.
     #[error("this machine was removed from the cluster; join it again with a token")]
     Removed,
-    /// Two machines have one id.
+    /// Two machines have one id, or this machine has restarted with another address or name.
     #[error(
-        "another machine is registered with the id of this one: give one of them another /etc/machine-id"
+        "this machine's id is registered with another address or name; after a restart, wait for its former lease to \
+         expire; only if this lasts for minutes do two machines share the id, and one needs another /etc/machine-id"
     )]
     Twin,
     /// The machine's own registration from before it restarted has not expired.
