@@ -94,10 +94,6 @@ fn load(shell: &Shell, directory: &str, image: &Image, deadline: u64) -> Result<
         .root(&format!("{directory}/kexec load {directory}/release {arguments} 2>&1 && echo loaded; true"))?;
     match output.lines().last().unwrap_or_default() {
         "loaded" => Ok(()),
-        reason => Err(DriverError::check(format!("the server cannot load our kernel by kexec: {reason}"))
-            .hint(format!(
-                "Secure Boot allows only kernels that the running one trusts\nhint: {}",
-                checks::WITHOUT_KEXEC
-            ))),
+        reason => Err(crate::refused(checks::failed_load(reason))),
     }
 }

@@ -12,6 +12,8 @@ use crate::{Facts, Obstacle};
 pub const WITHOUT_KEXEC: &str = "boot the provider's rescue system, and write the file of `rmachine image disk` to the \
      disk there; or leave out `--hostos`, which installs our daemons on the present system";
 
+const MORE_MEMORY: &str = "restart the server or stop some of its services, or use a server with more memory";
+
 const MIB: u64 = 1 << 20;
 /// The memory that the installer's kernel and programs need.
 const INSTALLER_MEMORY: u64 = 128 * MIB;
@@ -48,6 +50,35 @@ pub fn kexec(facts: &Facts) -> Result<(), Obstacle> {
             WITHOUT_KEXEC,
         )),
     }
+}
+
+/// Explains why the server's kernel did not load ours. `reason` is the last line that our kexec program printed. The
+/// hint depends on the error's number, which Linux defines alike for both architectures.
+#[must_use]
+pub fn failed_load(reason: &str) -> Obstacle {
+    let number =
+        reason.rsplit_once("(os error ").and_then(|(_, rest)| rest.trim_end_matches(')').parse().ok());
+    let is_killed = reason.contains("Killed");
+    let (cause, hint) = match number {
+        // EPERM, EACCES, and the errors of a signature's check: ENODATA, ENOPKG, EBADMSG, ENOKEY to EKEYREJECTED.
+        Some(1 | 13 | 61 | 65 | 74 | 126..=129) => (
+            "; Secure Boot or a security policy allows only kernels that the running one trusts",
+            WITHOUT_KEXEC,
+        ),
+        // ENOMEM, and EADDRNOTAVAIL if no free range is large enough.
+        Some(12 | 99) => ("; it lacks memory", MORE_MEMORY),
+        None if is_killed => ("; it lacks memory", MORE_MEMORY),
+        // ENOSPC and EDQUOT, while the initramfs is copied.
+        Some(28 | 122) => ("", "free some space on the server's disk, and run the command again"),
+        // ENOSYS.
+        Some(38) => ("; its kernel lacks kexec_file_load", WITHOUT_KEXEC),
+        _ => (
+            "",
+            "`dmesg` on the server may show why; otherwise write the file of `rmachine image disk` to the disk \
+             from the provider's rescue system",
+        ),
+    };
+    Obstacle::new(format!("the server cannot load our kernel by kexec: {reason}{cause}"), hint)
 }
 
 /// Returns the smallest image flavor that may suit the server. If that is `vm` and the `vm` image lacks a needed

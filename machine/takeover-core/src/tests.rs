@@ -96,6 +96,25 @@ fn servers_that_cannot_jump_are_refused() {
 }
 
 #[test]
+fn the_hint_for_a_failed_kexec_depends_on_the_error() {
+    for (reason, advice, blames_secure_boot) in [
+        ("Operation not permitted (os error 1)", "rescue system", true),
+        ("Key was rejected by service (os error 129)", "rescue system", true),
+        ("Address not available (os error 99)", "more memory", false),
+        ("Cannot allocate memory (os error 12)", "more memory", false),
+        ("sh: line 1:  812 Killed    /opt/kexec load", "more memory", false),
+        ("No space left on device (os error 28)", "free some space", false),
+        ("Function not implemented (os error 38)", "rescue system", false),
+        ("Exec format error (os error 8)", "dmesg", false),
+        ("", "dmesg", false),
+    ] {
+        let obstacle = checks::failed_load(reason);
+        assert!(obstacle.message.contains(reason) && obstacle.hint.contains(advice), "{obstacle:?}");
+        assert_eq!(obstacle.message.contains("Secure Boot"), blames_secure_boot, "{obstacle:?}");
+    }
+}
+
+#[test]
 fn only_a_virtual_machine_without_secure_boot_gets_the_small_image() {
     let flavors = ["virtual\nsecure-boot|  0", "virtual\nsecure-boot|  1", ""]
         .map(|it| checks::smallest_flavor(&facts(it)));
