@@ -14,11 +14,16 @@ use hostos_api::manifest::{BIOS_LOADER_FILE, EFI_LOADER_FILE, SHIM_FILE};
 
 use crate::notices::debian::Control;
 use crate::notices::{Notices, Part};
-use crate::package::{BASE_SUITE, Lists, PackageError, Unpacked, candidate, of_suite, unpacked};
+use crate::package::{Lists, PackageError, Unpacked, candidate, of_suite, unpacked};
 use crate::{BuildError, Progress, bios_core};
 
+/// The Debian release that supplies the boot loader, whatever the kernel's series. Secure Boot's revocations have
+/// overtaken the GRUB of Debian 12.
+pub(crate) const SUITE: &str = "trixie";
+
 /// The packages of the libraries that `grub-mkimage` links, besides the C library.
-const LIBRARIES: [&str; 5] = ["libdevmapper1.02.1", "liblzma5", "libpcre2-8-0", "libselinux1", "libudev1"];
+const LIBRARIES: [&str; 6] =
+    ["libcap2", "libdevmapper1.02.1", "liblzma5", "libpcre2-8-0", "libselinux1", "libudev1"];
 
 /// GRUB for Secure Boot over PXE, which `machine-pxe` serves to amd64 machines.
 const NETWORK_LOADER_FILE: &str = "grub-net-efi.zst";
@@ -37,11 +42,11 @@ pub(crate) struct Packages {
 
 /// Downloads and unpacks the packages that [`take`] needs.
 pub(crate) fn fetch(arch: Arch, cache: &Path, progress: Progress<'_>) -> Result<Packages, PackageError> {
-    let packages = of_suite(BASE_SUITE, arch.name(), Lists::MayBeOld, cache)?;
+    let packages = of_suite(SUITE, arch.name(), Lists::MayBeOld, cache)?;
     let newest = |name: &str| Unpacked::newest(name, &packages, progress);
     let mut bios = None;
     if arch == Arch::Amd64 {
-        let native = of_suite(BASE_SUITE, Arch::NATIVE.name(), Lists::MayBeOld, cache)?;
+        let native = of_suite(SUITE, Arch::NATIVE.name(), Lists::MayBeOld, cache)?;
         bios = Some((newest("grub-pc-bin")?, grub_mkimage(&native, progress)?));
     }
     Ok(Packages {
@@ -54,7 +59,7 @@ pub(crate) fn fetch(arch: Arch, cache: &Path, progress: Progress<'_>) -> Result<
 }
 
 pub(crate) fn notices(packages: &Packages) -> io::Result<Notices> {
-    let control = |package: &Unpacked| Control::of_debian(&package.fields, BASE_SUITE);
+    let control = |package: &Unpacked| Control::of_debian(&package.fields, SUITE);
     let texts = |package: &Unpacked| control(package).texts(&package.dir);
     let mut notices = Notices::default();
     let shim = control(&packages.shim).component(Part::BootLoader, "shim", Some("BSD-2-Clause"));
@@ -104,16 +109,13 @@ pub(crate) fn take(
 /// any Linux.
 fn grub_mkimage(cache: &Path, progress: Progress<'_>) -> Result<Command, PackageError> {
     let files = |name| unpacked(&candidate(name, cache)?, cache, progress);
-    let directory = format!("lib/{}-linux-gnu", Arch::NATIVE.uname());
+    let directory = format!("usr/lib/{}-linux-gnu", Arch::NATIVE.uname());
     let libc = files("libc6")?.join(&directory);
     let linker = if Arch::NATIVE == Arch::Amd64 { "ld-linux-x86-64.so.2" } else { "ld-linux-aarch64.so.1" };
     let mut search = libc.clone().into_os_string();
     for name in LIBRARIES {
-        let root = files(name)?;
-        for parent in [root.join("usr"), root] {
-            search.push(":");
-            search.push(parent.join(&directory));
-        }
+        search.push(":");
+        search.push(files(name)?.join(&directory));
     }
     let mut command = Command::new(libc.join(linker));
     command.arg("--library-path").arg(search);

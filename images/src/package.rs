@@ -21,7 +21,7 @@ use mirror::Mirrors;
 pub use recent::expire_lists;
 pub use source::source_package;
 
-/// The Debian release that supplies the boot loader, and every other package that does not belong to a kernel series.
+/// The Debian release that supplies every package that belongs neither to a kernel series nor to the boot loader.
 pub(crate) const BASE_SUITE: &str = "bookworm";
 
 /// Why a package could not be fetched.

@@ -208,7 +208,7 @@ pub fn build_with(
 ) -> Result<Release, BuildError> {
     progress("checking Debian's package lists");
     let mut settings = format!("{arch} {series:?} {profile:?}");
-    for suite in [series.suite, BASE_SUITE] {
+    for suite in [series.suite, loader::SUITE, BASE_SUITE] {
         settings += &package::lists_version(suite, arch.name(), &options.cache).map_err(KernelError::from)?;
     }
     // The key is an input, so it must exist before the inputs are examined.
