@@ -25,6 +25,7 @@ mod packed;
 pub mod programs;
 mod rebuild;
 mod release;
+mod revocations;
 mod rootfs;
 mod series;
 mod sign;

@@ -26,7 +26,7 @@ const LIBRARIES: [&str; 6] =
     ["libcap2", "libdevmapper1.02.1", "liblzma5", "libpcre2-8-0", "libselinux1", "libudev1"];
 
 /// GRUB for Secure Boot over PXE, which `machine-pxe` serves to amd64 machines.
-const NETWORK_LOADER_FILE: &str = "grub-net-efi.zst";
+pub(crate) const NETWORK_LOADER_FILE: &str = "grub-net-efi.zst";
 
 /// The unpacked packages that the boot loader is taken from.
 pub(crate) struct Packages {

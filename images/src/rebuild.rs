@@ -16,7 +16,7 @@ use crate::package::Lists;
 use crate::release::{self, Parts};
 use crate::squashfs::Packing;
 use crate::tree::{Node, Tree};
-use crate::{BuildError, Progress, Release, Series, initramfs, rootfs, series, sign, squashfs};
+use crate::{BuildError, Progress, Release, Series, initramfs, revocations, rootfs, series, sign, squashfs};
 
 /// The prefix of the argument that `image publish --version` appends to the kernel command line.
 const OTHER_VERSION: &str = " rmachine.version=";
@@ -88,6 +88,11 @@ impl Rebuild {
     #[must_use]
     pub fn notices(&self) -> &Notices {
         &self.parts.notices
+    }
+
+    /// Fails if Secure Boot may refuse the boot loader, which the new release takes from the old one.
+    pub fn check_loader(&self) -> io::Result<()> {
+        revocations::check(&self.parts.files)
     }
 
     /// Replaces `output` with the new release. `key` signs the manifest, and is generated if it is missing.

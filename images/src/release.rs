@@ -24,7 +24,7 @@ use crate::rootfs::{self, Identity, RootError};
 use crate::sign::{self, SignError};
 use crate::squashfs::Packing;
 use crate::tree::{Node, Tree};
-use crate::{Progress, Series, e2fsck, initramfs, loader, series, squashfs};
+use crate::{Progress, Series, e2fsck, initramfs, loader, revocations, series, squashfs};
 
 /// Returns the kernel arguments for every boot. They send messages to the screen and the serial port, and prevent a
 /// hang after a panic. On x86 they skip the timer check, which sometimes fails under emulation. On Arm they cover both
@@ -289,6 +289,7 @@ fn assemble(
     let files = loader.into_iter().chain([(PXE_SCRIPT.to_owned(), pxe_script(arch).into_bytes())]).collect();
     notices.extend(kernel.notices.clone());
     check_notices(&notices, &root, &files, &options.recipes.join("rootfs"))
+        .and_then(|()| revocations::check(&files))
         .map_err(|source| BuildError::Write { path: options.output.clone(), source })?;
     let mut manifest = Manifest {
         format: FORMAT,
@@ -536,8 +537,17 @@ pub(crate) mod tests {
     }
 
     pub(crate) fn assembled(options: &Options, kernel: Kernel) -> Result<Release, BuildError> {
-        let loader = vec![("loader".to_owned(), b"grub".to_vec())];
-        let notices = notice(Part::Programs, "the rest", &["usr/bin", "usr/share", "loader"]);
+        with_loader(options, kernel, "loader", b"grub".to_vec())
+    }
+
+    fn with_loader(
+        options: &Options,
+        kernel: Kernel,
+        name: &str,
+        file: Vec<u8>,
+    ) -> Result<Release, BuildError> {
+        let loader = vec![(name.to_owned(), file)];
+        let notices = notice(Part::Programs, "the rest", &["usr/bin", "usr/share", name]);
         assemble(
             options,
             Arch::NATIVE,
@@ -596,6 +606,26 @@ pub(crate) mod tests {
         let files = [("ipxe.efi".to_owned(), vec![1])].into();
         let error = check_notices(&kernel().notices, &Tree::default(), &files, &options.recipes).unwrap_err();
         assert!(error.to_string().starts_with("ipxe.efi has no licence notice"), "{error}");
+    }
+
+    #[test]
+    fn a_revoked_boot_loader_does_not_ship() {
+        let dir = tempfile::tempdir().unwrap();
+        let options = options(dir.path(), &dir.path().join("key.pem"), &["etc/passwd"]);
+        let build = |name, components| {
+            let file = zstd::bulk::compress(&boot_disk::testing::efi_program(components), 1).unwrap();
+            with_loader(&options, kernel(), name, file)
+        };
+        for (name, components, message) in [
+            ("grub-efi.zst", "grub,5\ngrub.debian,5\n", "grub-efi.zst has generation 5 of `grub`"),
+            ("grub-net-efi.zst", "grub,6\n", "grub-net-efi.zst has generation 6 of `grub`"),
+            ("shim-efi.zst", "shim,3\n", "shim-efi.zst has generation 3 of `shim`"),
+            ("shim-efi.zst", "", "shim-efi.zst has no SBAT section"),
+        ] {
+            let error = build(name, components).unwrap_err();
+            assert!(format!("{error:?}").contains(message) && !options.output.exists(), "{error:?}");
+        }
+        build("grub-efi.zst", "grub,99\n").unwrap();
     }
 
     #[test]

@@ -46,6 +46,10 @@ pub(crate) fn run(args: &Args) -> Result<()> {
     let from = args.from.clone().or(built).unwrap_or(installed);
     let report = |what: &str| eprintln!("    {what}");
     let rebuild = Rebuild::prepare(&from, args.kernel, &target.join("image/cache"), &report)?;
+    // This is only a warning, because machines need the kernel's fixes whatever their boot loader.
+    if let Err(error) = rebuild.check_loader() {
+        eprintln!("warning: {error}");
+    }
     let manifest = rebuild.manifest();
     let version = &manifest.version;
     let name = manifest.arch_name().parse::<Arch>()?.release_directory(manifest.flavor);

@@ -13,6 +13,7 @@
 
 pub mod device;
 mod disk;
+mod efi_program;
 mod error;
 mod fat;
 mod gpt;
@@ -28,6 +29,7 @@ pub mod testing;
 mod wipe;
 
 pub use disk::BootDisk;
+pub use efi_program::EfiProgram;
 pub use error::DiskError;
 pub use gpt::EfiPartition;
 pub use image::{Format, ImageOptions, write_image};

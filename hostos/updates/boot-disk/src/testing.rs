@@ -11,6 +11,7 @@ use hostos_api::manifest::{
 };
 use sha2::{Digest, Sha256};
 
+use crate::medium::put;
 use crate::{DiskError, Release};
 
 /// Writes an unsigned release of a few hundred kilobytes to `dir`. Its content depends on `version`.
@@ -52,4 +53,19 @@ pub fn release_for(arch: Arch, dir: &Path, version: &str) -> Result<Release, Dis
     }
     fs::write(dir.join(MANIFEST_FILE), serde_json::to_vec(&manifest).map_err(std::io::Error::from)?)?;
     Release::open(dir)
+}
+
+/// Builds a UEFI program without code, whose SBAT section has these lines after the version of the format.
+#[must_use]
+pub fn efi_program(components: &str) -> Vec<u8> {
+    let sbat = format!("sbat,1\n{components}\0");
+    let mut file = vec![0; 512];
+    put(&mut file, 0, b"MZ");
+    file[0x3c] = 64; // where the header is
+    put(&mut file, 64, b"PE\0\0");
+    file[70] = 1; // sections
+    file[84] = 240; // the size of the optional header, which the table of sections follows
+    put(&mut file, 328, b".sbat");
+    put(&mut file, 344, &[sbat.len() as u32, 512].map(u32::to_le_bytes).concat());
+    [file, sbat.into_bytes()].concat()
 }
