@@ -52,6 +52,13 @@ pub(crate) fn build(program: &Command, directory: &Path) -> io::Result<Vec<u8>> 
     Ok(partition)
 }
 
+/// Builds a core that contains all modules. A disk boots it only while the result of [`build`] is being replaced.
+pub(crate) fn build_interim(program: &Command, directory: &Path) -> io::Result<Vec<u8>> {
+    let mut arguments = [DISK_FORMAT, BUILT_IN].concat();
+    arguments.extend(MODULES.split(' '));
+    link(program, directory, &arguments, TO_THE_SCRIPT)
+}
+
 /// Builds GRUB for an installation medium. The result is a boot sector for USB sticks, followed by an El Torito image
 /// that contains all modules.
 pub(crate) fn build_for_cd(program: &Command, directory: &Path) -> io::Result<Vec<u8>> {

@@ -9,6 +9,7 @@ use std::path::Path;
 use std::process::Command;
 
 use boot_disk::installer::CD_LOADER_FILE;
+use boot_disk::loader::{DIRECTORY, FILES, INTERIM_LOADER_FILE};
 use hostos_api::Arch;
 use hostos_api::manifest::{BIOS_LOADER_FILE, EFI_LOADER_FILE, SHIM_FILE};
 
@@ -63,20 +64,30 @@ pub(crate) fn notices(packages: &Packages) -> io::Result<Notices> {
     let texts = |package: &Unpacked| control(package).texts(&package.dir);
     let mut notices = Notices::default();
     let shim = control(&packages.shim).component(Part::BootLoader, "shim", Some("BSD-2-Clause"));
-    notices.add(shim.covering(&[SHIM_FILE]), texts(&packages.shim_copyright)?)?;
+    notices.add(shim.covering(&with_copies(&[SHIM_FILE])), texts(&packages.shim_copyright)?)?;
     let grubs = match &packages.bios {
         Some((bios, _)) => vec![
             ("grub", &packages.efi, vec![EFI_LOADER_FILE, NETWORK_LOADER_FILE]),
-            ("grub-pc", bios, vec![BIOS_LOADER_FILE, CD_LOADER_FILE]),
+            ("grub-pc", bios, vec![BIOS_LOADER_FILE, INTERIM_LOADER_FILE, CD_LOADER_FILE]),
         ],
         None => vec![("grub", &packages.efi, vec![EFI_LOADER_FILE])],
     };
     for (name, package, files) in grubs {
         let mut grub = control(package).component(Part::BootLoader, name, Some("GPL-3.0-or-later"));
         grub.sources = control(package).sources("grub2");
-        notices.add(grub.covering(&files), texts(&packages.grub_copyright)?)?;
+        notices.add(grub.covering(&with_copies(&files)), texts(&packages.grub_copyright)?)?;
     }
     Ok(notices)
+}
+
+/// Returns the path in the root of the copy of a release's file, if machines need that file to replace their loader.
+pub(crate) fn copy_in_root(name: &str) -> Option<String> {
+    FILES.contains(&name).then(|| format!("{}/{name}", DIRECTORY.trim_start_matches('/')))
+}
+
+fn with_copies(names: &[&str]) -> Vec<String> {
+    let copies = names.iter().filter_map(|name| copy_in_root(name));
+    names.iter().map(ToString::to_string).chain(copies).collect()
 }
 
 /// The loader's files with their names in the release.
@@ -97,7 +108,10 @@ pub(crate) fn take(
         let unreadable = |source| BuildError::Read { path: modules.clone(), source };
         let core = bios_core::build(&mkimage, &modules).map_err(unreadable)?;
         files.push((CD_LOADER_FILE, bios_core::build_for_cd(&mkimage, &modules).map_err(unreadable)?));
-        files.push((BIOS_LOADER_FILE, [read(&modules.join("boot.img"))?, core].concat()));
+        let interim = bios_core::build_interim(&mkimage, &modules).map_err(unreadable)?;
+        for (name, core) in [(BIOS_LOADER_FILE, core), (INTERIM_LOADER_FILE, interim)] {
+            files.push((name, [read(&modules.join("boot.img"))?, core].concat()));
+        }
     }
     progress("compressing the boot loader");
     let compress =

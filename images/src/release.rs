@@ -279,6 +279,11 @@ fn assemble(
     let identity = Identity { version: &version, arch, date: options.date };
     let mut root = rootfs::assemble(&options.recipes.join("rootfs"), &kernel, &options.programs, &identity)?;
     root.file(e2fsck::IN_ROOT, 0o755, e2fsck);
+    for (name, bytes) in &loader {
+        if let Some(path) = loader::copy_in_root(name) {
+            root.file(&path, 0o644, bytes.clone());
+        }
+    }
     let key = sign::load_or_make(&options.signing_key)?;
     root.file("usr/lib/rmachine/release.pub", 0o644, sign::public_pem(&key)?.into_bytes());
     if let Some(spare) = sign::spare_public_pem(&options.signing_key)? {
@@ -547,7 +552,8 @@ pub(crate) mod tests {
         file: Vec<u8>,
     ) -> Result<Release, BuildError> {
         let loader = vec![(name.to_owned(), file)];
-        let notices = notice(Part::Programs, "the rest", &["usr/bin", "usr/share", name]);
+        let notices =
+            notice(Part::Programs, "the rest", &["usr/bin", "usr/share", "usr/lib/rmachine/loader", name]);
         assemble(
             options,
             Arch::NATIVE,

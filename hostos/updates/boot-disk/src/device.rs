@@ -95,9 +95,19 @@ impl Device {
 /// The device of a disk's state partition: `/dev/sda5`, `/dev/nvme0n1p5`.
 #[must_use]
 pub fn state_partition(disk: &Path) -> PathBuf {
+    partition(disk, STATE_PARTITION)
+}
+
+/// The device of the partition with a disk's UEFI programs.
+#[must_use]
+pub fn boot_partition(disk: &Path) -> PathBuf {
+    partition(disk, 2)
+}
+
+fn partition(disk: &Path, number: u8) -> PathBuf {
     let disk = disk.to_string_lossy();
     let separator = if disk.ends_with(|c: char| c.is_ascii_digit()) { "p" } else { "" };
-    format!("{disk}{separator}{STATE_PARTITION}").into()
+    format!("{disk}{separator}{number}").into()
 }
 
 fn checked(result: libc::c_int) -> io::Result<()> {

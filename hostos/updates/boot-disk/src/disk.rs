@@ -55,7 +55,7 @@ impl<M: Medium> BootDisk<M> {
 
     /// Installs this release's script for the boot loader, atomically and durably. Returns whether the script changed.
     pub fn renew_script(&mut self) -> Result<bool, DiskError> {
-        BOOT_VOLUME.replace(&mut self.medium, &["efi", "debian", "grub.cfg"], SCRIPT)
+        BOOT_VOLUME.replace(&mut self.medium, &["efi", "debian"], &[("grub.cfg", SCRIPT)])
     }
 
     fn environment(&self) -> Result<u64, DiskError> {

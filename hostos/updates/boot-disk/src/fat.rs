@@ -1,11 +1,12 @@
-//! FAT16 volumes that are written once, with contiguous files and 8.3 names.
+//! FAT16 volumes with contiguous files and 8.3 names.
 //!
 //! A general FAT library would choose the order of its writes itself. This module writes the boot sector separately, so
 //! that a volume does not exist until it is complete. It also knows each file's position on the disk.
 
+use std::collections::BTreeSet;
 use std::io;
 
-use crate::medium::put;
+use crate::medium::{check_written, holds, put};
 use crate::{DiskError, Extent, Medium};
 
 /// The number of clusters in every volume. The fixed count makes a volume FAT16 at any size.
@@ -14,6 +15,7 @@ const CLUSTERS: u64 = 8192;
 const REGION: u64 = 2 * CLUSTERS;
 const FIRST_CLUSTER: u64 = 2;
 const ENTRY: usize = 32;
+const BAD_CLUSTER: u16 = 0xfff7;
 const END_OF_CHAIN: u16 = 0xffff;
 /// The first byte of the entry of a removed file.
 const DELETED: u8 = 0xe5;
@@ -49,6 +51,7 @@ impl Volume {
     /// Lays out `nodes`; fails if they do not fit.
     pub(crate) fn plan(self, nodes: &[Node<'_>]) -> Result<Plan, DiskError> {
         let mut plan = Plan { volume: self, table: vec![0xfff8, END_OF_CHAIN], writes: Vec::new() };
+        plan.table.resize(CLUSTERS as usize, 0);
         let root = [entry(&self.padded_label(), VOLUME_LABEL, 0, 0), plan.add(nodes, 0)?].concat();
         let table: Vec<u8> = plan.table.iter().flat_map(|next| next.to_le_bytes()).collect();
         for (region, mut bytes) in [(1, table.clone()), (2, table), (3, root)] {
@@ -95,7 +98,7 @@ impl Volume {
         self.find_below(medium, &[name])
     }
 
-    /// Locates a file by its path.
+    /// Locates a file or a directory by its path. The empty path is the root directory.
     pub(crate) fn find_below(self, medium: &impl Medium, path: &[&str]) -> io::Result<Option<Extent>> {
         let mut found = Extent { start: self.region(3), size: REGION };
         for name in path {
@@ -107,10 +110,7 @@ impl Volume {
             else {
                 return Ok(None);
             };
-            found = Extent {
-                start: self.offset_of(u16::from_le_bytes([entry[26], entry[27]]).into()),
-                size: u32::from_le_bytes([entry[28], entry[29], entry[30], entry[31]]).into(),
-            };
+            found = self.extent_of(entry);
             if found.end() > self.extent.end() {
                 return Ok(None);
             }
@@ -136,59 +136,65 @@ impl Volume {
             );
             medium.commit(&sector, self.region(3))?;
         }
-        self.replace(medium, &[name], bytes).map(drop)
+        self.replace(medium, &[], &[(name, bytes)]).map(drop)
     }
 
-    /// Replaces a file if its content differs from `bytes`, and returns whether the file was replaced. The new content
-    /// is written to unused clusters. It takes effect when the sector with the file's directory entry is written. The
-    /// old content is zeroed afterwards.
+    /// Replaces the files of a directory whose content differs, and returns whether there were any. The new contents
+    /// are written to unused clusters. They take effect together, when the sector with the directory's entries is
+    /// written. The old contents are zeroed afterwards.
     pub(crate) fn replace(
         self,
         medium: &mut impl Medium,
-        path: &[&str],
-        bytes: &[u8],
+        directory: &[&str],
+        files: &[(&str, &[u8])],
     ) -> Result<bool, DiskError> {
-        let mut cluster = 0;
-        let mut size = 0;
-        let mut sector = Vec::new();
-        let mut sector_offset = 0;
-        let mut at = 0;
-        for name in path {
-            // The directories of a boot disk fit in one sector.
-            sector_offset = if cluster == 0 { self.region(3) } else { self.offset_of(cluster) };
-            sector = medium.read_at(512, sector_offset)?;
+        let sector_offset = self.find_below(medium, directory)?.ok_or(DiskError::NotInstalled)?.start;
+        // The directories of a boot disk fit in one sector.
+        let mut sector = medium.read_at(512, sector_offset)?;
+        let mut changed = Vec::new();
+        for &(name, bytes) in files {
             let found = sector.chunks(ENTRY).position(|entry| entry.starts_with(short_name(name).as_bytes()));
-            at = found.ok_or(DiskError::NotInstalled)? * ENTRY;
-            let entry = &sector[at..];
-            cluster = u16::from_le_bytes([entry[26], entry[27]]).into();
-            size = u32::from_le_bytes([entry[28], entry[29], entry[30], entry[31]]) as usize;
+            let at = found.ok_or(DiskError::NotInstalled)? * ENTRY;
+            let old = self.extent_of(&sector[at..]);
+            if old.size != bytes.len() as u64 || !holds(medium, bytes, old.start)? {
+                changed.push((at, bytes));
+            }
         }
-        if size == bytes.len() && medium.read_at(size, self.offset_of(cluster))? == bytes {
+        if changed.is_empty() {
             return Ok(false);
         }
+        // If an earlier attempt was killed, its last write may be only in the cache.
+        medium.sync()?;
         let stored = medium.read_at(REGION as usize, self.region(1))?;
-        let mut table: Vec<_> = stored.chunks(2).map(|next| u16::from_le_bytes([next[0], next[1]])).collect();
-        table.truncate(table.iter().rposition(|next| *next != 0).map_or(0, |last| last + 1));
+        let table = stored.chunks(2).map(|next| u16::from_le_bytes([next[0], next[1]])).collect();
         let mut plan = Plan { volume: self, table, writes: Vec::new() };
-        let first = plan.allocate(bytes.len() as u64)?;
-        medium.write_at(bytes, self.offset_of(first.into()))?;
-        plan.write_tables(medium)?;
-        put(&mut sector, at + 26, &first.to_le_bytes());
-        put(&mut sector, at + 28, &(bytes.len() as u32).to_le_bytes());
-        medium.commit(&sector, sector_offset)?;
-        // Free the old clusters. The loop stops at the end-of-chain marker, whose value is beyond the table, or at a
-        // cluster that is already free.
-        while cluster >= FIRST_CLUSTER
-            && let Some(next) = plan.table.get_mut(cluster as usize)
-        {
-            if *next != 0 && self.offset_of(cluster) < self.extent.end() {
-                medium.write_at(&vec![0; self.cluster_size() as usize], self.offset_of(cluster))?;
-            }
-            cluster = std::mem::take(next).into();
+        plan.free_unused(medium)?;
+        for (at, bytes) in changed {
+            let first = plan.allocate(bytes.len() as u64)?;
+            let start = self.offset_of(first.into());
+            medium.write_at(bytes, start)?;
+            medium.sync()?;
+            check_written(medium, bytes, start)?;
+            put(&mut sector, at + 26, &first.to_le_bytes());
+            put(&mut sector, at + 28, &(bytes.len() as u32).to_le_bytes());
         }
+        plan.write_tables(medium)?;
+        medium.commit(&sector, sector_offset)?;
+        plan.free_unused(medium)?;
         plan.write_tables(medium)?;
         medium.sync()?;
         Ok(true)
+    }
+
+    /// Locates the contiguous file that a directory entry describes.
+    fn extent_of(self, entry: &[u8]) -> Extent {
+        let size = u32::from_le_bytes([entry[28], entry[29], entry[30], entry[31]]).into();
+        Extent { start: self.offset_of(first_cluster(entry).into()), size }
+    }
+
+    /// The number after that of the last cluster.
+    fn cluster_limit(self) -> usize {
+        CLUSTERS.min(FIRST_CLUSTER + (self.extent.end() - self.region(4)) / self.cluster_size()) as usize
     }
 
     fn padded_label(self) -> String {
@@ -221,6 +227,52 @@ impl Plan {
         [1, 2].into_iter().try_for_each(|region| medium.write_at(&table, self.volume.region(region)))
     }
 
+    /// Zeroes and frees the clusters that belong to no file: those of replaced files, and those that a power cut left
+    /// allocated. The caller writes the tables.
+    fn free_unused(&mut self, medium: &mut impl Medium) -> io::Result<()> {
+        let used = self.used_clusters(medium)?;
+        let zeros = vec![0; self.volume.cluster_size() as usize];
+        for cluster in FIRST_CLUSTER as usize..self.volume.cluster_limit() {
+            if !matches!(self.table[cluster], 0 | BAD_CLUSTER) && !used.contains(&cluster) {
+                medium.write_at(&zeros, self.volume.offset_of(cluster as u64))?;
+                self.table[cluster] = 0;
+            }
+        }
+        medium.sync()
+    }
+
+    /// Walks all directories. Firmware and users may have added files, which need not be contiguous.
+    fn used_clusters(&self, medium: &impl Medium) -> io::Result<BTreeSet<usize>> {
+        let volume = self.volume;
+        let mut used = BTreeSet::new();
+        let mut directories = BTreeSet::new();
+        let mut listings = vec![medium.read_at(REGION as usize, volume.region(3))?];
+        while let Some(listing) = listings.pop() {
+            let entries = listing.chunks_exact(ENTRY).take_while(|entry| entry[0] != 0);
+            // The parts of a long name have the label's attribute too.
+            for entry in entries.filter(|entry| entry[0] != DELETED && entry[11] & VOLUME_LABEL == 0) {
+                let chain = self.chain(first_cluster(entry));
+                if entry[11] & DIRECTORY != 0 && directories.insert(first_cluster(entry)) {
+                    let read = |cluster: &usize| {
+                        medium.read_at(volume.cluster_size() as usize, volume.offset_of(*cluster as u64))
+                    };
+                    listings.push(chain.iter().map(read).collect::<io::Result<Vec<_>>>()?.concat());
+                }
+                used.extend(chain);
+            }
+        }
+        Ok(used)
+    }
+
+    /// Returns the clusters of a file. The result is finite even if a damaged table has a loop.
+    fn chain(&self, first: u16) -> Vec<usize> {
+        let valid = FIRST_CLUSTER as usize..self.volume.cluster_limit();
+        let clusters = std::iter::successors(Some(usize::from(first)), |cluster| {
+            self.table.get(*cluster).map(|next| usize::from(*next))
+        });
+        clusters.take_while(|cluster| valid.contains(cluster)).take(valid.len()).collect()
+    }
+
     /// Allocates clusters for `nodes`, and returns their directory entries. `parent` is the cluster of the directory
     /// that will hold these entries.
     fn add(&mut self, nodes: &[Node<'_>], parent: u16) -> Result<Vec<u8>, DiskError> {
@@ -247,16 +299,28 @@ impl Plan {
         Ok(entries)
     }
 
-    /// Allocates a chain of clusters for `size` bytes, and returns the first cluster. An empty file has no clusters.
+    /// Allocates the first range of free clusters that holds `size` bytes, and returns its first cluster. An empty file
+    /// has no clusters.
     fn allocate(&mut self, size: u64) -> Result<u16, DiskError> {
-        let first = self.table.len() as u64;
-        let end = first + size.div_ceil(self.volume.cluster_size());
-        if end > CLUSTERS || self.volume.offset_of(end) > self.volume.extent.end() {
-            return Err(DiskError::TooLarge(self.volume.extent.size));
+        if size == 0 {
+            return Ok(0);
         }
-        self.table.extend((first + 1..=end).map(|next| if next == end { END_OF_CHAIN } else { next as u16 }));
-        Ok(if size == 0 { 0 } else { first as u16 })
+        let count = size.div_ceil(self.volume.cluster_size()) as usize;
+        let mut ranges = self.table[..self.volume.cluster_limit()].windows(count).enumerate();
+        let (first, _) = ranges
+            .find(|(first, range)| *first as u64 >= FIRST_CLUSTER && range.iter().all(|next| *next == 0))
+            .ok_or(DiskError::TooLarge(self.volume.extent.size))?;
+        let last = first + count - 1;
+        for cluster in first..last {
+            self.table[cluster] = cluster as u16 + 1;
+        }
+        self.table[last] = END_OF_CHAIN;
+        Ok(first as u16)
     }
+}
+
+fn first_cluster(entry: &[u8]) -> u16 {
+    u16::from_le_bytes([entry[26], entry[27]])
 }
 
 fn short_name(name: &str) -> String {

@@ -3,7 +3,7 @@
 use std::io;
 use std::time::UNIX_EPOCH;
 
-use hostos_api::manifest::{BIOS_LOADER_FILE, EFI_LOADER_FILE, SHIM_FILE};
+use hostos_api::manifest::{EFI_LOADER_FILE, SHIM_FILE};
 use hostos_api::{Arch, STATE_DISK, state_format};
 use update_core::{BootState, Slot};
 use uuid::Uuid;
@@ -11,6 +11,7 @@ use uuid::Uuid;
 use crate::disk::{BOOT_VOLUME, SCRIPT, is_installed, plan_slot, slot_volume, verify_payload};
 use crate::fat::{Node, Plan};
 use crate::layout::{BIOS, CONFIG, ENVIRONMENT, MIB, REQUEST};
+use crate::loader::bios;
 use crate::medium::put;
 use crate::{BootDisk, DiskError, Extent, MINIMUM_SIZE, Medium, Release, gpt};
 
@@ -107,8 +108,11 @@ impl<M: Medium> Installation<M> {
         check_size(&medium)?;
         let arch = arch_of(release)?;
         // Only x86 has a BIOS. Elsewhere its partition stays unused, so that all disks have one layout.
-        let (boot_code, core) =
-            if arch == Arch::Amd64 { bios_loader(release)? } else { (Vec::new(), vec![0; 512]) };
+        let (boot_code, core) = if arch == Arch::Amd64 {
+            bios::Loader::for_installation(release).map(|loader| (loader.boot_code, loader.core))?
+        } else {
+            (Vec::new(), vec![0; 512])
+        };
         let boot_partition = plan_boot_partition(release, arch, options, request, first)?;
         plan_slot(Slot::A, release)?;
         verify_payload(release)?;
@@ -164,23 +168,6 @@ fn wipe_signatures(medium: &mut impl Medium) -> io::Result<()> {
         }
     }
     Ok(())
-}
-
-/// Returns GRUB's boot code and core, patched with the core's position as `grub-bios-setup` does.
-fn bios_loader(release: &Release) -> Result<(Vec<u8>, Vec<u8>), DiskError> {
-    let mut boot_code = release.loader(BIOS_LOADER_FILE)?;
-    if !(1024..BIOS.size as usize).contains(&boot_code.len()) {
-        return Err(DiskError::Manifest(format!("{BIOS_LOADER_FILE} is not a boot loader")));
-    }
-    let mut core = boot_code.split_off(512);
-    let first_sector = BIOS.start / 512;
-    boot_code.truncate(440);
-    put(&mut boot_code, 0x5c, &first_sector.to_le_bytes());
-    // Enables the check for a BIOS that passes the wrong drive number.
-    put(&mut boot_code, 0x66, &[0x90, 0x90]);
-    // The core's first sector loads the remaining sectors, so it needs their position.
-    put(&mut core, 0x1f4, &(first_sector + 1).to_le_bytes());
-    Ok((boot_code, core))
 }
 
 /// Returns two file names in `efi/boot`: the program that firmware starts, and the program that shim starts.

@@ -3,8 +3,8 @@
 //!
 //! | partition | MiB | content | written |
 //! | --- | --- | --- | --- |
-//! | 1 | 1 | GRUB's core for BIOS | at installation |
-//! | 2 | 32 | FAT: shim, GRUB, its script and environment block | at installation; later one sector of the block, and a [`Wipe`] |
+//! | 1 | 1 | GRUB's core for BIOS | at installation; with a new [`loader`] |
+//! | 2 | 32 | FAT: shim, GRUB, its script and environment block | at installation; later one sector of the block, a new [`loader`], and a [`Wipe`] |
 //! | 3, 4 | 256 each | FAT: slots A and B with kernel, initramfs, root and manifest | whole, by an update |
 //! | 5 | the rest | ext4: the machine's state | by the machine |
 //!
@@ -21,6 +21,7 @@ mod image;
 mod install;
 pub mod installer;
 mod layout;
+pub mod loader;
 mod medium;
 mod qcow2;
 mod release;

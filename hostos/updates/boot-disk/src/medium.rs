@@ -96,6 +96,25 @@ impl Medium for MemoryDisk {
     }
 }
 
+/// Fails unless the medium holds `bytes` at `offset`. Sync it first, so that no cache answers.
+pub(crate) fn check_written(medium: &impl Medium, bytes: &[u8], offset: u64) -> io::Result<()> {
+    if holds(medium, bytes, offset)? {
+        Ok(())
+    } else {
+        Err(io::Error::other("what was written does not read back; the disk may be failing"))
+    }
+}
+
+/// Compares the medium with `bytes`, in pieces that need little memory.
+pub(crate) fn holds(medium: &impl Medium, bytes: &[u8], offset: u64) -> io::Result<bool> {
+    for (piece, offset) in bytes.chunks(CLUSTER).zip((offset..).step_by(CLUSTER)) {
+        if medium.read_at(piece.len(), offset)? != piece {
+            return Ok(false);
+        }
+    }
+    Ok(true)
+}
+
 /// Sets a field of an on-disk structure.
 pub(crate) fn put(structure: &mut [u8], offset: usize, field: &[u8]) {
     structure[offset..offset + field.len()].copy_from_slice(field);

@@ -25,6 +25,8 @@ pub struct Release {
     version: Version,
     /// The files' locations, if the release is on a boot disk. `dir` is then that disk's device.
     on_disk: Option<on_disk::Files>,
+    /// The directory with the boot loader's files, if they are not with the others.
+    loader_dir: Option<PathBuf>,
 }
 
 impl Release {
@@ -56,7 +58,14 @@ impl Release {
             .version
             .parse()
             .map_err(|_| invalid(format!("`{}` is not a version", manifest.version)))?;
-        Ok(Self { dir: dir.to_owned(), text, manifest, version, on_disk: None })
+        Ok(Self { dir: dir.to_owned(), text, manifest, version, on_disk: None, loader_dir: None })
+    }
+
+    /// Makes the release read its boot loader from `dir`, such as [`crate::loader::DIRECTORY`] if the release is
+    /// running. The files there must match the manifest.
+    #[must_use]
+    pub fn with_loader_in(self, dir: &Path) -> Self {
+        Self { loader_dir: Some(dir.to_owned()), ..self }
     }
 
     /// Returns the directory with the release's files.
@@ -156,6 +165,9 @@ impl Release {
 
     /// A file of the boot loader, verified and unpacked.
     pub(crate) fn loader(&self, name: &str) -> Result<Vec<u8>, DiskError> {
+        if let Some(dir) = &self.loader_dir {
+            return Self::new(dir, self.text.clone())?.loader(name);
+        }
         if let Some(bytes) = self.on_disk.as_ref().and_then(|files| files.loader.get(name)) {
             return Ok(bytes.clone());
         }

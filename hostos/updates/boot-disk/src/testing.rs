@@ -11,6 +11,7 @@ use hostos_api::manifest::{
 };
 use sha2::{Digest, Sha256};
 
+use crate::loader::INTERIM_LOADER_FILE;
 use crate::medium::put;
 use crate::{DiskError, Release};
 
@@ -24,9 +25,19 @@ pub fn release_for(arch: Arch, dir: &Path, version: &str) -> Result<Release, Dis
     let content = |name: &str, count| format!("{name} {version}\n").repeat(count).into_bytes();
     let mut contents =
         vec![("vmlinuz", content("kernel", 3000)), ("initrd.zst", content("initramfs", 20_000))];
-    let bios = arch.is_amd64().then_some(BIOS_LOADER_FILE);
-    for name in [DISK_INITRAMFS_FILE, SHIM_FILE, EFI_LOADER_FILE].into_iter().chain(bios) {
-        contents.push((name, zstd::bulk::compress(&content(name, 300), 1)?));
+    // The boot loader's generation is the major version.
+    let major = version.split('.').next().unwrap_or_default();
+    let program = |name| [efi_program(&format!("{name},{major}\n")), content(name, 500)].concat();
+    let mut packed = vec![
+        (DISK_INITRAMFS_FILE, content(DISK_INITRAMFS_FILE, 300)),
+        (SHIM_FILE, program("shim")),
+        (EFI_LOADER_FILE, program("grub")),
+    ];
+    if arch.is_amd64() {
+        packed.extend([BIOS_LOADER_FILE, INTERIM_LOADER_FILE].map(|name| (name, content(name, 300))));
+    }
+    for (name, bytes) in packed {
+        contents.push((name, zstd::bulk::compress(&bytes, 1)?));
     }
     fs::create_dir_all(dir)?;
     let mut files = BTreeMap::new();
@@ -68,4 +79,26 @@ pub fn efi_program(components: &str) -> Vec<u8> {
     put(&mut file, 328, b".sbat");
     put(&mut file, 344, &[sbat.len() as u32, 512].map(u32::to_le_bytes).concat());
     [file, sbat.into_bytes()].concat()
+}
+
+/// Appends to the result of [`efi_program`] the outline of a signature for each of these issuers.
+#[cfg(test)]
+pub(crate) fn signed(mut file: Vec<u8>, issuers: &[&str]) -> Vec<u8> {
+    let der = |parts: &[&[u8]]| {
+        let content = parts.concat();
+        [&[0x30, 0x82][..], &(content.len() as u16).to_be_bytes(), &content].concat()
+    };
+    let number = [2, 1, 1];
+    let mut table = Vec::new();
+    for issuer in issuers {
+        let signer = der(&[&number, &der(&[&der(&[issuer.as_bytes()]), &number])]);
+        let signed_data = der(&[&number, &der(&[&[0; 300]]), &der(&[&signer])]);
+        let signature = der(&[&number, &der(&[&signed_data])]);
+        table.resize(table.len().next_multiple_of(8), 0);
+        table.extend([signature.len() as u32 + 8, 0x0002_0200].map(u32::to_le_bytes).concat());
+        table.extend(signature);
+    }
+    let directory = [file.len() as u32, table.len() as u32].map(u32::to_le_bytes).concat();
+    put(&mut file, 232, &directory);
+    [file, table].concat()
 }

@@ -17,7 +17,7 @@ use crate::logins::{self, Countdown};
 use crate::record::{Pending, Urgency};
 use crate::source::{self, Lookup};
 use crate::updater::{Phase, Updater};
-use crate::{cluster, containers, observe};
+use crate::{cluster, containers, loader, observe};
 
 /// The pause between idle rounds. A command starts a round immediately.
 const IDLE_INTERVAL: Duration = Duration::from_secs(30);
@@ -39,6 +39,9 @@ pub(crate) struct Daemon<'a> {
     shared: Option<Status>,
     busy_since: Option<Instant>,
     watchdog_runs: bool,
+    has_checked_loader: bool,
+    /// Why the boot loader could not be updated. The status shows it while there is no other note.
+    loader_note: Option<String>,
     /// The countdown to an automatic restart. It starts when logged-in users are the only remaining reason to wait.
     countdown: Option<Countdown>,
     pub(crate) login_limit: Duration,
@@ -63,6 +66,8 @@ impl<'a> Daemon<'a> {
             shared: None,
             busy_since: None,
             watchdog_runs,
+            has_checked_loader: false,
+            loader_note: None,
             countdown: None,
             login_limit: logins::LIMIT,
         }
@@ -122,6 +127,10 @@ impl<'a> Daemon<'a> {
         }
         if updater.record().pending.as_ref().is_some_and(|pending| pending.urgency == Urgency::Forced) {
             return self.start_trial(updater, &self.host.settings()?);
+        }
+        if !self.has_checked_loader {
+            self.has_checked_loader = true;
+            self.loader_note = loader::renew(updater);
         }
         // Share rejections before unlocking, so that the next holder of the lock sees them.
         cluster::share_rejections(updater)?;
@@ -249,7 +258,7 @@ impl<'a> Daemon<'a> {
 
     /// Shows the status in `hostos update status`, the journal, the console and `systemctl status`.
     fn show(&mut self, updater: &Updater<'_>, note: Option<String>) -> Result<Status> {
-        let status = updater.status(note)?;
+        let status = updater.status(note.or_else(|| self.loader_note.clone()))?;
         self.host.set_status(&status)?;
         let line = status.to_string().replace(char::is_control, " ");
         if self.shown.replace(status.clone()).is_none_or(|last| last.to_string() != status.to_string()) {

@@ -14,6 +14,7 @@ mod daemon;
 mod host;
 mod http;
 mod install;
+mod loader;
 mod lock_server;
 mod logins;
 mod observe;

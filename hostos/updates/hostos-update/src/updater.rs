@@ -139,6 +139,12 @@ impl<'a> Updater<'a> {
         self.keep().map(|()| Some(running))
     }
 
+    /// Installs the running release's boot loader, and returns whether the disk changed.
+    pub(crate) fn renew_loader(&mut self) -> Result<bool> {
+        let release = self.running.clone().with_loader_in(&self.host.path(boot_disk::loader::DIRECTORY));
+        Ok(self.disk.renew_loader(&release)?)
+    }
+
     /// Updates the boot loader's script, and returns whether it changed.
     pub(crate) fn renew_loader_script(&mut self) -> Result<bool> {
         Ok(self.disk.renew_script()?)

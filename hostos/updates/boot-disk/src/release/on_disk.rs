@@ -17,8 +17,8 @@ use crate::{BootDisk, DiskError, Extent, Medium as _, Release};
 pub(super) struct Files {
     /// The locations of the slot's files.
     pub(super) payload: BTreeMap<String, Extent>,
-    /// The files of the disk's boot loader. Updates do not replace them, so they cannot be verified against the slot's
-    /// manifest.
+    /// The files of the disk's boot loader. They may come from another release, so they cannot be verified against
+    /// the slot's manifest.
     pub(super) loader: BTreeMap<&'static str, Vec<u8>>,
 }
 

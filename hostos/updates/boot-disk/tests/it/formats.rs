@@ -37,6 +37,7 @@ fn fsck_finds_the_volumes_clean() {
     let fixture = Fixture::new();
     let mut disk = BootDisk::open(fixture.with_other_script().0).unwrap();
     assert!(disk.renew_script().unwrap());
+    assert!(disk.renew_loader(&fixture.new).unwrap());
     disk.request_reset(&[b' '; 9000]).unwrap();
     disk.reset().unwrap();
     let disk = disk.into_medium();

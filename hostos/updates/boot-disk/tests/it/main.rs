@@ -2,6 +2,7 @@
 
 mod damage;
 mod formats;
+mod loader;
 mod power_cuts;
 
 use boot_disk::{BootDisk, InstallOptions, Installation, MINIMUM_SIZE, Medium, MemoryDisk, Release};
@@ -38,7 +39,7 @@ impl Fixture {
 /// Returns the offset and content of the loader's script.
 fn script(disk: &MemoryDisk) -> (u64, Vec<u8>) {
     let data = (2 << 20) + (64 << 10);
-    let clusters = disk.read_at(1 << 20, data).unwrap();
+    let clusters = disk.read_at(128 << 10, data).unwrap();
     let entry = clusters.chunks(32).find(|entry| entry.starts_with(b"GRUB    CFG")).unwrap();
     let [cluster, size] = [26, 28].map(|at| u16::from_le_bytes([entry[at], entry[at + 1]]));
     let offset = data + (u64::from(cluster) - 2) * 4096;

@@ -1,5 +1,6 @@
 //! Tests that simulate a power cut at every write. Unsynced writes may be lost, torn between sectors, or reordered.
 
+use std::collections::BTreeSet;
 use std::io;
 
 use boot_disk::{
@@ -10,6 +11,7 @@ use ext4_format::Device;
 use hostos_api::state_format::UNFORMATTED;
 use update_core::{Slot, Trial};
 
+use crate::loader::{allocated, bios_runs, efi_programs, efi_programs_of, unpacked};
 use crate::{Fixture, install, script};
 
 /// A medium that calls `check` with each state that a power cut could leave.
@@ -124,6 +126,47 @@ fn renewing_the_script_leaves_the_old_or_the_new_one() {
     assert!(!disk.renew_script().unwrap());
     assert_eq!(script(&disk.into_medium().durable).1, new);
     assert!(seen[0] == old && seen.iter().all(|script| *script == old || script == new));
+}
+
+#[test]
+fn renewing_the_loader_leaves_one_that_boots_and_a_later_boot_finishes() {
+    let fixture = Fixture::new();
+    let later = boot_disk::testing::release(&fixture.dir.path().join("later"), "3.0.0").unwrap();
+    let releases = [&fixture.old, &fixture.new, &later];
+    let efi = releases.map(efi_programs_of);
+    let bios = releases
+        .map(|release| ["grub-bios.zst", "grub-bios-interim.zst"].map(|name| unpacked(release, name)));
+    let before = fixture.installed().into_medium();
+    // Returns which of those loaders BIOS and UEFI would run. shim and GRUB must be of one release.
+    let loaders = |disk: &MemoryDisk| {
+        assert!(
+            disk.read_at(1024, 440).unwrap() == before.read_at(1024, 440).unwrap(),
+            "the partitions changed"
+        );
+        assert!(script(disk) == script(&before), "the script changed");
+        let by_bios = bios.as_flattened().iter().position(|file| bios_runs(disk, file));
+        let programs = efi_programs(disk);
+        (by_bios.expect("BIOS"), efi.iter().position(|pair| *pair == programs).expect("UEFI"))
+    };
+    let mut seen = BTreeSet::new();
+    let after_cut = |disk: MemoryDisk| {
+        // Once for each combination, the power fails again while a later release tries its own loader.
+        if seen.insert(loaders(&disk)) {
+            assert_eq!(boots(disk.clone()), "1.0.0");
+            let again = cutting(disk.clone(), |disk| _ = loaders(&disk));
+            assert!(BootDisk::open(again).unwrap().renew_loader(&later).unwrap());
+        }
+        let mut disk = BootDisk::open(disk).unwrap();
+        disk.renew_loader(&later).unwrap();
+        let disk = disk.into_medium();
+        assert_eq!(loaders(&disk), (4, 2));
+        assert_eq!(allocated(&disk).len(), allocated(&before).len(), "clusters are lost");
+    };
+    let mut disk = BootDisk::open(cutting(before.clone(), after_cut)).unwrap();
+    assert!(disk.renew_loader(&fixture.new).unwrap());
+    assert!(!disk.renew_loader(&fixture.new).unwrap());
+    assert_eq!(loaders(&disk.into_medium().durable), (2, 1));
+    assert_eq!(seen, [(0, 0), (3, 0), (2, 0), (2, 1)].into());
 }
 
 #[test]

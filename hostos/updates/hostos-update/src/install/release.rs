@@ -21,8 +21,10 @@ pub(super) fn fetch(host: &Host, named: Option<&str>, line: &str) -> Result<Rele
     } else if let Some(label) = installer::booted_label(line) {
         mount_medium(host, label)?
     } else if let Some(boot) = Boot::parse(line) {
-        return Release::on_disk(&host.path(paths::BOOT_DISK), boot.slot)
-            .context("cannot read the boot disk's release");
+        let release = Release::on_disk(&host.path(paths::BOOT_DISK), boot.slot)
+            .context("cannot read the boot disk's release")?;
+        // The disk's own loader may be old, or in the middle of its replacement.
+        return Ok(release.with_loader_in(&host.path(boot_disk::loader::DIRECTORY)));
     } else {
         of_pxe_server(line).context("no release to install; name its URL or directory with --release")?
     };

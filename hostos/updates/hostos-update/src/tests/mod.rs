@@ -100,6 +100,11 @@ impl Machine {
         })
         .unwrap();
         self.write("/proc/cmdline", &format!("rmachine.disk= rmachine.slot={slot} {trial}"));
+        let built = self.host.path(&disk.release(slot).unwrap().id().version);
+        for name in boot_disk::loader::FILES {
+            let copy = self.host.path(boot_disk::loader::DIRECTORY).join(name);
+            replace(&copy, &fs::read(built.join(name)).unwrap()).unwrap();
+        }
         let _ = fs::remove_dir_all(self.host.path("/run"));
         fs::create_dir_all(self.host.path("/run/hostos")).unwrap();
         std::os::unix::fs::symlink(self.host.path("disk"), self.host.path(paths::BOOT_DISK)).unwrap();

@@ -3,7 +3,7 @@
 use std::fs::File;
 use std::os::unix::fs::FileExt as _;
 
-use boot_disk::Extent;
+use boot_disk::{Extent, Medium as _};
 use update_core::{Slot, Trial, paths};
 
 use super::Machine;
@@ -208,4 +208,47 @@ fn a_slot_from_the_boot_menu_runs_once_unless_it_is_kept() {
     commands::rollback(&machine.host).unwrap();
     assert_eq!(machine.next_slot(), Slot::A);
     assert_eq!(Updater::open(&machine.host).unwrap().record().rejected[0].release.version, "2.0.0");
+}
+
+/// Returns the version in the test loader's core for BIOS.
+fn loader(machine: &Machine) -> String {
+    let core = machine.disk().into_medium().read_at(100, 1 << 20).unwrap();
+    String::from_utf8(core).unwrap().lines().nth(1).unwrap().replace("grub-bios.zst ", "")
+}
+
+#[test]
+fn the_loader_is_replaced_after_the_trial_and_stays_after_a_rollback() {
+    let failed = on_trial();
+    failed.write(paths::BOOT_REPORT, r#"{"type":"failed","stage":"engine","message":"no engine"}"#);
+    failed.round();
+    assert_eq!(loader(&failed), "1.0.0");
+
+    let machine = updated();
+    assert_eq!(machine.round().note, None);
+    assert_eq!(loader(&machine), "2.0.0");
+    commands::rollback(&machine.host).unwrap();
+    machine.round();
+    assert_eq!(machine.boot(), Slot::A);
+    Updater::open(&machine.host).unwrap().keep().unwrap();
+    machine.round();
+    assert_eq!(loader(&machine), "2.0.0");
+}
+
+#[test]
+fn a_loader_that_cannot_be_replaced_is_reported_and_holds_back_no_update() {
+    let machine = updated();
+    machine.write(&format!("{}/grub-efi.zst", boot_disk::loader::DIRECTORY), "damaged");
+    assert!(machine.round().note.unwrap().starts_with("cannot update the boot loader: "));
+    assert_eq!(loader(&machine), "1.0.0");
+    machine.publish("3.0.0");
+    machine.round();
+    assert_eq!(machine.boot(), Slot::A);
+}
+
+#[test]
+fn a_kernel_argument_keeps_the_loader() {
+    let machine = updated();
+    machine.write("/proc/cmdline", "rmachine.disk= rmachine.slot=B rmachine.update_loader=0");
+    assert_eq!(machine.round().note, None);
+    assert_eq!(loader(&machine), "1.0.0");
 }
