@@ -69,8 +69,10 @@ impl Boot {
 }
 
 /// GRUB's first script, which fetches the machine's menu entry. If fetching the entry or downloading a file fails, the
-/// machine restarts instead of waiting at a prompt.
-pub(crate) const FIRST_FOR_GRUB: &str = r#"source "/grub?mac=$net_default_mac&secure_boot=$lockdown"
+/// machine restarts instead of waiting at a prompt. The entry uses Matchbox's commands, which GRUB 2.12 no longer has.
+pub(crate) const FIRST_FOR_GRUB: &str = r#"function linuxefi { linux "$@"; }
+function initrdefi { initrd "$@"; }
+source "/grub?mac=$net_default_mac&secure_boot=$lockdown"
 menuentry "restart" {
   sleep 30
   reboot
