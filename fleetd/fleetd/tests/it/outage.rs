@@ -242,7 +242,7 @@ fn a_machine_that_has_anothers_id_runs_nothing() {
     assert_eq!(refused.status, 503, "{refused:?}");
     let message = refused.message();
     assert!(
-        message.starts_with("fleet server unable to communicate with etcd: another machine"),
+        message.starts_with("fleet server unable to communicate with etcd: this machine's id is registered"),
         "{message}"
     );
     std::thread::sleep(Duration::from_secs(2));
