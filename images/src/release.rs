@@ -314,6 +314,7 @@ fn assemble(
             sleep_core::FEATURE.to_owned(),
             install_api::IMAGE_FEATURE.to_owned(),
             takeover::IMAGE_FEATURE.to_owned(),
+            cluster_core::joining::IMAGE_FEATURE.to_owned(),
         ],
     };
     manifest.set_arch(arch);

@@ -33,7 +33,7 @@ pub(crate) struct Cli {
     /// For the engine: the program that a standalone manager runs as its store
     #[arg(long, hide = true)]
     pub(crate) swarm_kvd: Option<PathBuf>,
-    /// For kv.service: update the store's rules in this directory, and exit
+    /// For kv.service: prepare a stored request to join, update the store's rules in this directory, and exit
     #[arg(long, hide = true)]
     pub(crate) upgrade_store_rules: Option<PathBuf>,
     /// For rmachine: apply new addresses and restart the services.
@@ -43,6 +43,9 @@ pub(crate) struct Cli {
     /// For rmachine: take part in a restore or recovery
     #[arg(long, hide = true)]
     pub(crate) store: Option<crate::restore::Action>,
+    /// For rmachine: deliver, prepare or withdraw a request to join a cluster
+    #[arg(long, hide = true)]
+    pub(crate) join: Option<crate::joining::Action>,
 }
 
 /// The minimum TTL of a machine's lease. The lease is renewed four times per TTL, so a machine can stall for 3.75 s

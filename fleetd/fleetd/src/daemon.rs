@@ -8,6 +8,7 @@ use anyhow::{Context as _, Result, bail};
 use fleet_agent::Ledger;
 use fleet_registry::MachineRecord;
 use kv_client::{Tls, Trust};
+use swarm_node::joining;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
@@ -27,6 +28,14 @@ const ADDRESS_INTERVAL: Duration = Duration::from_secs(5);
 /// The daemon cannot start, for example because the configuration is unusable or a socket is in use.
 pub(crate) async fn serve(mut config: Config, cli: Cli) -> Result<()> {
     let mut signals = Signals::listen()?;
+    let mut join = JoinSet::new();
+    if hosted::is_main(&config) {
+        tokio::select! {
+            () = joining::steps::prepare() => config = Config::load(&cli, &|key| std::env::var(key).ok())?,
+            () = signals.end() => return Ok(()),
+        }
+        join.spawn(joining::steps::finish());
+    }
     let mut engine = EngineSocket::new(&config, &cli);
     let mut searches = JoinSet::new();
     loop {

@@ -21,9 +21,11 @@ mod file_watch;
 mod floating;
 mod format;
 mod health;
+mod joining;
 mod member;
 mod metrics;
 mod neighbours;
+mod operations;
 mod renewal;
 mod restore;
 mod revocations;
@@ -94,7 +96,14 @@ fn as_here(arg: OsString) -> OsString {
 fn start(cli: config::Cli) -> anyhow::Result<()> {
     connection_limit::raise_descriptor_limit();
     if let Some(etc) = &cli.upgrade_store_rules {
+        // kv.service runs this before kvd, which must not start before a joining manager has its settings.
+        if swarm_node::joining::is_pending() {
+            runtime(0)?.block_on(joining::run(joining::Action::Prepare))?;
+        }
         return swarm_node::rules::upgrade(etc);
+    }
+    if let Some(action) = cli.join {
+        return runtime(0)?.block_on(joining::run(action));
     }
     if let (Some(state), Some(run), Some(kvd)) = (&cli.swarm_state, &cli.swarm_directory, &cli.swarm_kvd) {
         let directories = swarm_node::state::Directories {

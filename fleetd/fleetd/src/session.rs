@@ -16,7 +16,7 @@ use crate::faults::{self, Faults};
 use crate::metrics::Metrics;
 use crate::neighbours::Neighbours;
 use crate::units::Units;
-use crate::{member, revoked, scheduler, swarm, upgrade};
+use crate::{member, operations, revoked, scheduler, swarm, upgrade};
 
 const TRIM_INTERVAL: Duration = Duration::from_secs(5);
 const RETRY_DELAY: Duration = Duration::from_millis(500);
@@ -65,7 +65,8 @@ impl Session {
             session.spawn(upgrade::follow(session.api.clone()));
         }
         if !config.disable_engine {
-            session.spawn(upgrade::lead(session.api.clone()));
+            session.spawn(operations::lead_upgrades(session.api.clone()));
+            session.spawn(operations::lead_removals(session.api.clone()));
             session.tasks.spawn(trim_heap());
             session.spawn(session.api.clone().run_autoscaler());
             session.start_scheduler(config, metrics);

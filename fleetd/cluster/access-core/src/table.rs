@@ -111,7 +111,7 @@ pub const ROWS: &[Row] = &[
              /dashboard/api/rows /dashboard/api/alive
              units units/* state state/* machines discovery why/* previous/* rollouts/* journal/* status/*
              metrics/history autoscale autoscale/* health addresses tasks/* volumes events updates updates/health/*
-             updates/upgrade join/members backups access/removed/*").and_workers(),
+             updates/upgrade updates/removal join/members backups access/removed/*").and_workers(),
     row(Api::Fleet, Read, "renew their own credential", "GET access/kubernetes POST access/renew"),
     row(Api::Fleet, Read, "Kubernetes, which then decides by the role",
         "GET /kubernetes/**
@@ -135,10 +135,10 @@ pub const ROWS: &[Row] = &[
     row(Api::Fleet, Admin, "move, restore and forget volumes",
         "POST volumes/*/move volumes/*/restore
          DELETE volumes/* volumes/*/transfer"),
-    row(Api::Fleet, Admin, "begin, continue and cancel an upgrade",
+    row(Api::Fleet, Admin, "begin, continue and cancel an upgrade or a removal",
         "POST updates/upgrade/continue
-         PUT updates/upgrade
-         DELETE updates/upgrade"),
+         PUT updates/upgrade updates/removal
+         DELETE updates/upgrade updates/removal"),
     row(Api::Fleet, Admin, "take the lock for restarts; reject a release; report on an upgrade; report to the audit log; forward a join request",
         "GET join/authority
          POST updates/v1/pre-reboot updates/v1/steady-state access/audit join

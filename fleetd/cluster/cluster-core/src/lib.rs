@@ -15,6 +15,7 @@
 //! The tests run all of this in a simulated swarm. `CLUSTER_SEEDS=n` sets the number of random histories, and
 //! `CLUSTER_SEED=n` sets the first seed.
 
+pub mod joining;
 pub mod leave;
 pub mod members;
 pub mod pass;

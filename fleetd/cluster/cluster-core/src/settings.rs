@@ -1,6 +1,5 @@
-//! The settings of a hosted machine's daemons, as the lines of their files. Every way into a cluster uses these lines:
-//! rmachine puts them into a machine's config, and a machine that is promoted or finds its cluster by itself adds them
-//! to its files. What differs between those ways, such as the initial members, is left to the callers.
+//! The settings of a hosted machine's daemons, as the lines of their files. The machine writes them when it joins or is
+//! promoted. Only for an image up to 0.5.0 does rmachine put them into the machine's config.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -16,6 +15,8 @@ pub const ENVIRONMENT_FILE: &str = "/etc/environment";
 pub const HEARTBEAT_MS: u32 = 300;
 /// fleetd's usual timeouts.
 pub const FLEET_TIMEOUTS: &str = "etcd_request_timeout = 5";
+/// fleetd's timeouts on a machine that often waits seconds for a CPU, and must not count as lost meanwhile.
+pub const SLOW_FLEET_TIMEOUTS: &str = "etcd_request_timeout = 15\nagent_ttl = 30s";
 
 const KEYS: &str = "/var/lib/fleet/tls";
 

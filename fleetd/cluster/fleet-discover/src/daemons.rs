@@ -1,9 +1,7 @@
-//! Configures and starts kvd and fleetd in the same way as rmachine does on the machines that it creates, so that
-//! fleetd can manage their configuration from then on. Settings that the user's own config wrote to the same files are
-//! preserved.
+//! Gives this machine the request to join that results from its search, and starts the daemons that perform it. The
+//! machine has its certificate by then, because only a certificate proves that a cluster has accepted it.
 
 use std::net::Ipv4Addr;
-use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use fleet_join::{Authority, MemberRole, TokenRecord};
@@ -11,30 +9,28 @@ use fleet_registry::Registry;
 use net_transport::Remote;
 use net_transport::tls::Tls;
 use swarm_node::hosted::keys::Keys;
-use swarm_node::hosted::{self, OWN_PORTS, services};
+use swarm_node::hosted::{OWN_PORTS, services};
+use swarm_node::joining::{Founders, Request, Way, delivery};
 use time::OffsetDateTime;
 
-use crate::machine::{Machine, write};
+use crate::machine::Machine;
 use crate::{FLEET_PORT, REQUEST_TIMEOUT, Settings};
-
-const START_TIMEOUT: Duration = Duration::from_secs(100);
 
 /// Starts the cluster's first manager with a one-member store, and makes the shared secret the cluster's worker token.
 pub(crate) async fn start_first_manager(settings: &Settings, machine: &Machine) -> Result<()> {
-    let keys = Keys::default();
-    let credentials = keys.load()?;
-    let authority =
-        Authority::load(&credentials.issuer, &credentials.issuer_key.context("the CA's key is missing")?)?;
-    if !keys.path("crl.pem").exists() {
-        write(keys.path("crl.pem"), &authority.revocation_list(&[], 0, OffsetDateTime::now_utc())?)?;
-    }
-    if !services::has_store() {
-        hosted::settings::configure_first_store(
-            &machine.name,
-            machine.peer.address.into(),
-            &machine.peer.id,
-        )?;
-    }
+    let credentials = Keys::default().load()?;
+    let key = credentials.issuer_key.context("the CA's key is missing")?;
+    let authority = Authority::load(&credentials.issuer, &key)?;
+    let way = Way::Found {
+        authority: [credentials.issuer, key],
+        names: machine.certificate_names().into(),
+        now: OffsetDateTime::now_utc().unix_timestamp(),
+        certificate_days: fleet_join::MEMBER_LIFE.whole_days().try_into()?,
+        store_token: machine.peer.id.clone(),
+        founders: Founders::Listed(vec![(machine.name.clone(), machine.peer.address)]),
+    };
+    delivery::store(&request(machine, way)).await?;
+    // fleetd starts later, because it would create a worker token of its own.
     services::start_store().await?;
 
     let mut secret_and_nonce: [u8; 28] = rand::random();
@@ -45,7 +41,7 @@ pub(crate) async fn start_first_manager(settings: &Settings, machine: &Machine) 
     let registry = Registry::new(kv_client::Client::new(config)?, fleet_registry::DEFAULT_PREFIX);
     // Store the token only if none exists, so that repeating this step does not undo a token rotation.
     registry.put_token(MemberRole::Worker, &token, 0).await.context("waiting for the store")?;
-    start_fleet(machine, &[Ipv4Addr::LOCALHOST]).await
+    services::start_for(MemberRole::Manager).await
 }
 
 /// Starts fleetd as a worker, after fetching the list of managers from one of `members`.
@@ -57,7 +53,14 @@ pub(crate) async fn start_worker(machine: &Machine, members: &[Ipv4Addr]) -> Res
             break;
         }
     }
-    start_fleet(machine, &managers?).await
+    let mut request = request(machine, Way::Join { token: String::new(), role: MemberRole::Worker });
+    request.managers = managers?;
+    delivery::store(&request).await?;
+    services::start_for(MemberRole::Worker).await
+}
+
+fn request(machine: &Machine, way: Way) -> Request {
+    Request::new(machine.peer.id.clone(), machine.name.clone(), machine.peer.address, way)
 }
 
 async fn managers_known_to(member: Ipv4Addr) -> Result<Vec<Ipv4Addr>> {
@@ -69,20 +72,6 @@ async fn managers_known_to(member: Ipv4Addr) -> Result<Vec<Ipv4Addr>> {
     addresses.retain(|address| !address.is_loopback());
     ensure!(!addresses.is_empty(), "{member} knows no manager yet");
     Ok(addresses)
-}
-
-async fn start_fleet(machine: &Machine, stores: &[Ipv4Addr]) -> Result<()> {
-    let stores: Vec<_> = stores.iter().map(|store| hosted::ports((*store).into()).clients).collect();
-    hosted::settings::configure_fleet(machine.peer.address.into(), &stores)?;
-
-    let failed = "could not start fleet.service";
-    let mut command = tokio::process::Command::new("systemctl");
-    let output = command.args(["enable", "--now", "fleet.service"]).kill_on_drop(true).output();
-    let output = tokio::time::timeout(START_TIMEOUT, output).await.context(failed)?.context(failed)?;
-    ensure!(output.status.success(), "{failed}: {}", String::from_utf8_lossy(&output.stderr).trim());
-    // The links that enable the services must be on the disk before the stage is.
-    nix::unistd::sync();
-    Ok(())
 }
 
 fn tls() -> Result<Tls> {

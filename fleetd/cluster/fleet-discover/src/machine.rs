@@ -128,7 +128,7 @@ fn has_disk() -> Result<bool> {
 }
 
 /// Replaces a file that holds no secret.
-pub(crate) fn write(path: impl AsRef<Path>, text: &str) -> Result<()> {
+fn write(path: impl AsRef<Path>, text: &str) -> Result<()> {
     let path = path.as_ref();
     let directory = path.parent().map_or(Ok(()), fs::create_dir_all);
     directory

@@ -148,7 +148,15 @@ struct Answered {
 /// Fails if a member rejects the token as wrong, rotated or expired, if a member belongs to another cluster, or if no
 /// member responds.
 pub async fn join(order: &JoinOrder<'_>) -> Result<Joined, JoinError> {
-    let request = SigningRequest::create(order.machine_id)?;
+    join_with_key(order, SigningRequest::create(order.machine_id)?).await
+}
+
+/// Joins as [`join`] does, with a key that the caller has stored. If the answer is lost, the same request works again,
+/// although the invitation is used up.
+///
+/// # Errors
+/// Fails as [`join`] does.
+pub async fn join_with_key(order: &JoinOrder<'_>, request: SigningRequest) -> Result<Joined, JoinError> {
     let body = JoinRequest {
         token: order.token.to_string(),
         machine_id: order.machine_id.to_owned(),

@@ -25,6 +25,24 @@ pub struct Invitation {
     pub expires: i64,
 }
 
+/// An [`Invitation`] with the terms that release 0.5.0 does not know, and ignores.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct StoredInvitation {
+    #[serde(flatten)]
+    pub invitation: Invitation,
+    /// The lifetime of the machine's first certificate, if it is not the cluster's usual one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub certificate_days: Option<u16>,
+}
+
+impl From<Invitation> for StoredInvitation {
+    fn from(invitation: Invitation) -> Self {
+        Self { invitation, certificate_days: None }
+    }
+}
+
 impl Invitation {
     /// Checks a machine that has presented the invitation's secret.
     ///
@@ -42,6 +60,14 @@ impl Invitation {
 }
 
 impl Secret {
+    /// Returns the secret under which a used invitation stays valid for one signing request. Only the machine has that
+    /// request, so the invitation itself admits nobody else.
+    #[must_use]
+    pub fn bound_to(&self, request: &str) -> Self {
+        let digest = ring::digest::digest(&ring::digest::SHA256, &[&self.0, request.as_bytes()].concat());
+        Self(digest.as_ref()[..16].try_into().expect("16 of 32 bytes"))
+    }
+
     /// Returns the SHA-256 of the secret in hexadecimal, which is safe to store.
     #[must_use]
     pub fn digest(&self) -> String {

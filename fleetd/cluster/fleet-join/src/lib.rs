@@ -30,7 +30,7 @@ pub use application::ApplicationPrefix;
 pub use authority::{Authority, Holder, MEMBER_LIFE, Pair, canonical_pem, digest_of};
 pub use client::{JoinError, JoinOrder, Joined, RenewOrder, join, leave, renew};
 pub use files::{Identity, IdentityError, Validity, write_durably};
-pub use invitation::Invitation;
+pub use invitation::{Invitation, StoredInvitation};
 pub use record::{TokenRecord, TokenRefusal};
 pub use request::SigningRequest;
 pub use revocation::Issued;
@@ -38,8 +38,8 @@ pub use role::{CertificateRole, MemberRole, READ_ONLY, names_of};
 pub use seal::SealError;
 pub use token::{JoinToken, Secret, TokenError};
 pub use wire::{
-    AuthorityReply, InviteReply, InviteRequest, JoinReply, JoinRequest, Member, MemberPage, RenewRequest,
-    RotateRequest, TokenReply,
+    AuthorityReply, InviteReply, InviteRequest, InviteTerms, JoinReply, JoinRequest, Member, MemberPage,
+    RenewRequest, RotateRequest, TokenReply,
 };
 
 /// An error in an operation on certificates or keys.

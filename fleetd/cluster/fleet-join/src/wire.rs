@@ -7,7 +7,7 @@
 //! | `POST join/renew` | machines | [`RenewRequest`] → [`JoinReply`] |
 //! | `GET join/tokens` | administrators | → [`TokenReply`] |
 //! | `POST join/tokens/ROLE/rotate` | administrators | [`RotateRequest`] → [`TokenReply`] |
-//! | `POST join/invitations` | administrators | [`InviteRequest`] → [`InviteReply`] |
+//! | `POST join/invitations` | administrators | [`InviteRequest`] and [`InviteTerms`], in one object → [`InviteReply`] |
 //! | `GET join/members` | any client with a certificate | → [`MemberPage`] |
 //! | `DELETE machines/ID` | administrators, and the machine itself | → 204 |
 
@@ -112,6 +112,23 @@ pub struct InviteRequest {
     pub names: Vec<String>,
     /// The invitation's lifetime, in seconds.
     pub valid_seconds: u32,
+}
+
+/// The optional fields of an [`InviteRequest`]. Release 0.5.0 ignores them.
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct InviteTerms {
+    /// The token to accept, for a machine that got its token before the cluster could serve.
+    pub token: Option<String>,
+    /// The lifetime of the machine's first certificate.
+    pub certificate_days: Option<u16>,
+}
+
+impl std::fmt::Debug for InviteTerms {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("InviteTerms").finish_non_exhaustive()
+    }
 }
 
 /// The response to an [`InviteRequest`].

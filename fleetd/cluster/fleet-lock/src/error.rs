@@ -21,6 +21,8 @@ pub(crate) enum Error {
     NotHeld(String),
     #[error("another upgrade is running")]
     Upgrading,
+    #[error("the cluster is still removing {0}")]
+    Removing(String),
     #[error("restarts are paused: the lock has no slots")]
     Paused,
     #[error("another client changed the restart lock; try again")]
@@ -53,6 +55,7 @@ impl Error {
             Self::Forbidden => (StatusCode::FORBIDDEN, "forbidden"),
             Self::Held(_) | Self::Paused | Self::Contended => (StatusCode::LOCKED, "lock_held"),
             Self::Upgrading => (StatusCode::LOCKED, "upgrading"),
+            Self::Removing(_) => (StatusCode::LOCKED, "removing"),
             Self::Quorum { .. } => (StatusCode::LOCKED, "quorum_at_risk"),
             Self::Draining(_) => (StatusCode::LOCKED, "draining"),
             Self::Resuming(_) => (StatusCode::LOCKED, "resuming"),

@@ -15,6 +15,7 @@
 //! | `PREFIX/update/status/MACHINE` | [`hostos_api::update::Status`] |
 //! | `PREFIX/update/rejected/DIGEST` | [`hostos_api::update::Rejection`] |
 //! | `PREFIX/update/upgrade` | [`upgrade::Upgrade`], the operation that `rmachine upgrade` stores |
+//! | `PREFIX/update/removal` | [`removal::Removal`], the operation that `rmachine rm` and `cluster leave` store |
 //!
 //! The server does the draining and the quorum check, so the machines and `rmachine upgrade` can be plain FleetLock
 //! clients.
@@ -23,6 +24,7 @@ mod error;
 pub mod kubernetes;
 mod lock;
 mod quorum;
+pub mod removal;
 mod restart;
 mod routes;
 mod stored;

@@ -159,7 +159,7 @@ impl Coordinator<'_> {
         Stored::read(self.registry.client(), self.key("restarts")).await
     }
 
-    fn slots(&self) -> Result<&Slots, Error> {
+    pub(crate) fn slots(&self) -> Result<&Slots, Error> {
         self.slots.as_ref().ok_or(Error::Unhealthy("this manager has not read the swarm's tasks yet"))
     }
 

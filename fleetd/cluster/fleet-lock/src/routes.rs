@@ -80,15 +80,18 @@ impl Coordinator<'_> {
                     .await?;
             }
             ("GET", ("upgrade", "")) => return Ok(json(&self.upgrade().await?.value)),
+            ("GET", ("removal", "")) => return Ok(json(&self.removal().await?.value)),
             ("PUT", ("upgrade-report", id)) => {
                 request.authorize(id)?;
                 self.record_report(id, &request.decode()?).await?;
             }
             ("DELETE", _) if request.machine.is_some() => return Err(Error::Forbidden),
-            (_, ("upgrade", _)) if request.machine.is_some() => return Err(Error::Forbidden),
+            (_, ("upgrade" | "removal", _)) if request.machine.is_some() => return Err(Error::Forbidden),
             ("PUT", ("upgrade", "")) => self.begin_upgrade(&request.decode()?).await?,
             ("POST", ("upgrade", "continue")) => self.continue_upgrade().await?,
             ("DELETE", ("upgrade", "")) => self.cancel_upgrade().await?,
+            ("PUT", ("removal", "")) => self.begin_removal(&request.decode()?).await?,
+            ("DELETE", ("removal", "")) => self.cancel_removal().await?,
             ("DELETE", ("rejected", _)) => drop(store.delete(key).await?),
             ("DELETE", ("lock", holder)) => self.unlock(holder).await?,
             _ => return Err(Error::NotFound),

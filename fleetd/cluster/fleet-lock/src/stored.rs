@@ -6,6 +6,9 @@ use serde::de::DeserializeOwned;
 
 use crate::error::Error;
 
+/// How often a change is tried while others change the value too.
+const ATTEMPTS: usize = 5;
+
 /// A value with the revision at which it was read.
 pub(crate) struct Stored<T> {
     key: String,
@@ -21,6 +24,32 @@ impl<T: Default + Serialize + DeserializeOwned> Stored<T> {
         };
         let value = serde_json::from_slice(&found.value).map_err(|_| Error::Corrupt(key.clone()))?;
         Ok(Self { key, revision: found.mod_revision, value })
+    }
+
+    /// Applies `change` to the value at `key`, and repeats it if another client comes first.
+    pub(crate) async fn change(
+        client: &Client,
+        key: String,
+        change: impl Fn(&mut T) -> Result<(), Error>,
+    ) -> Result<(), Error> {
+        for _ in 0..ATTEMPTS {
+            let mut stored = Self::read(client, key.clone()).await?;
+            let before = json(&stored.value);
+            change(&mut stored.value)?;
+            if json(&stored.value) == before {
+                return Ok(());
+            }
+            match stored.write(client).await {
+                Err(Error::Contended) => {}
+                result => return result,
+            }
+        }
+        Err(Error::Contended)
+    }
+
+    /// Writes the value, provided that the key has not changed.
+    pub(crate) async fn write(&self, client: &Client) -> Result<(), Error> {
+        if client.txn(self.write_in(Txn::new())).await?.succeeded { Ok(()) } else { Err(Error::Contended) }
     }
 
     /// Extends `txn` to write the value, provided that the key has not changed.

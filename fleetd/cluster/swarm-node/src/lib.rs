@@ -7,9 +7,11 @@
 //! [`swarm_api::ApiError`].
 
 pub mod address;
+mod administration;
 pub mod cluster;
 pub mod dial;
 pub mod hosted;
+pub mod joining;
 mod key;
 pub mod kvd;
 pub mod port;

@@ -107,6 +107,12 @@ pub async fn observe(client: &Client, id: &str, address: SocketAddr) -> Result<O
     Ok(convert(find(client, id, address).await?.as_slice()).pop())
 }
 
+/// Applies the changes that `plan` computes from the present members.
+pub async fn change(client: &Client, plan: impl FnOnce(&[members::Member]) -> Vec<Change>) -> Result<()> {
+    let changes = plan(&convert(&client.members().await?));
+    apply(client, changes).await
+}
+
 fn convert(all: &[Member]) -> Vec<members::Member> {
     all.iter()
         .map(|it| members::Member::new(it.id, it.name.clone(), it.peer_ur_ls.clone(), it.is_learner))

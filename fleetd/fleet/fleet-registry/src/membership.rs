@@ -1,6 +1,6 @@
 //! Records which machines may join, which have joined and which were removed.
 
-use fleet_join::{Invitation, Issued, Member, MemberRole, Secret, TokenRecord};
+use fleet_join::{Invitation, Issued, Member, MemberRole, Secret, StoredInvitation, TokenRecord};
 use kv_client::{ErrorKind, Txn, compare, op};
 
 use crate::registry::{json, read};
@@ -44,14 +44,45 @@ impl Registry {
         invitation: &Invitation,
         now: i64,
     ) -> Result<(), RegistryError> {
-        let all = self.client.get_prefix(self.keys.invitations()).await?;
-        let is_over = |old: &Invitation| old.machine_id == invitation.machine_id || old.expires <= now;
-        let over = all.kvs.iter().filter(|pair| read(pair).as_ref().is_none_or(is_over));
-        let mut ops: Vec<_> = over.map(|pair| op::delete(pair.key.clone())).collect();
-        ops.truncate(crate::schedule::OPS_PER_TXN);
-        ops.push(op::put(self.keys.text(&Key::Invitation(secret.digest())), json(invitation)));
+        self.put_invitation(secret, &invitation.clone().into(), now).await
+    }
+
+    /// Invites a machine as [`Registry::invite`] does, with further terms.
+    ///
+    /// # Errors
+    /// Fails if the store does not answer.
+    pub async fn put_invitation(
+        &self,
+        secret: &Secret,
+        stored: &StoredInvitation,
+        now: i64,
+    ) -> Result<(), RegistryError> {
+        let key = self.keys.text(&Key::Invitation(secret.digest()));
+        let mut former = self.former_invitations(&stored.invitation.machine_id, now).await?;
+        former.retain(|other| *other != key);
+        let ops = former.into_iter().map(op::delete).chain([op::put(key, json(stored))]);
         self.client.txn(Txn::new().then(ops)).await?;
         Ok(())
+    }
+
+    /// Deletes a machine's invitations.
+    ///
+    /// # Errors
+    /// Fails if the store does not answer.
+    pub async fn withdraw_invitations(&self, id: &str) -> Result<(), RegistryError> {
+        for key in self.former_invitations(id, 0).await? {
+            self.client.delete(key).await?;
+        }
+        Ok(())
+    }
+
+    /// Returns the keys of a machine's invitations, and of all that have expired at `now`.
+    async fn former_invitations(&self, id: &str, now: i64) -> Result<Vec<String>, RegistryError> {
+        let all = self.client.get_prefix(self.keys.invitations()).await?;
+        let is_over = |old: &Invitation| old.machine_id == id || old.expires <= now;
+        let over = all.kvs.iter().filter(|pair| read(pair).as_ref().is_none_or(is_over));
+        let keys = over.map(|pair| String::from_utf8_lossy(&pair.key).into_owned());
+        Ok(keys.take(crate::schedule::OPS_PER_TXN).collect())
     }
 
     /// Returns the invitation for a secret, and its revision.
@@ -59,6 +90,17 @@ impl Registry {
     /// # Errors
     /// Fails if the store does not answer.
     pub async fn invitation(&self, secret: &Secret) -> Result<Option<(Invitation, i64)>, RegistryError> {
+        Ok(self.stored_invitation(secret).await?.map(|(stored, revision)| (stored.invitation, revision)))
+    }
+
+    /// Returns the result of [`Registry::invitation`] with the invitation's further terms.
+    ///
+    /// # Errors
+    /// Fails if the store does not answer.
+    pub async fn stored_invitation(
+        &self,
+        secret: &Secret,
+    ) -> Result<Option<(StoredInvitation, i64)>, RegistryError> {
         let pair = self.client.get(self.keys.text(&Key::Invitation(secret.digest()))).await?;
         Ok(pair.and_then(|pair| Some((read(&pair)?, pair.mod_revision))))
     }
@@ -212,12 +254,13 @@ impl Registry {
         Ok((answer.kvs.iter().filter_map(read).collect(), revision))
     }
 
-    /// Removes a machine: bars it from registering, deletes its settings and revokes its certificates. Its units move
-    /// to other machines.
+    /// Removes a machine: bars it from registering, deletes its settings and invitations, and revokes its
+    /// certificates. Its units move to other machines.
     ///
     /// # Errors
     /// The store does not answer, or every attempt conflicts with a renewal.
     pub async fn remove_machine(&self, id: &str) -> Result<(), RegistryError> {
+        self.withdraw_invitations(id).await?;
         let text = |key: Key| self.keys.text(&key);
         let member_key = text(Key::Member(id.to_owned()));
         for _ in 0..TRIES {

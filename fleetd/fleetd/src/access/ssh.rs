@@ -16,7 +16,7 @@ use replace_file::{Durability, replace_via, unique_temporary};
 
 /// The store prefix of the ssh accounts. Each key maps a machine's id to the account that rmachine uses on that
 /// machine.
-pub(crate) const ACCOUNTS: &str = "/_rmachine/cluster/public/ssh-account/";
+pub(crate) const ACCOUNTS: &str = swarm_node::restore::keys::SSH_ACCOUNTS;
 
 /// Updates `authorized_keys` for the accounts root, `core` and `account`, skipping any account that does not exist. If
 /// one update fails, the other accounts are still updated.

@@ -6,8 +6,9 @@
 
 use bytes::Bytes;
 use fleet_join::{
-    AuthorityReply, CertificateRole, Invitation, InviteReply, InviteRequest, Issued, JoinReply, JoinRequest,
-    JoinToken, Member, MemberPage, MemberRole, PkiError, RenewRequest, Secret, TokenRefusal, digest_of,
+    AuthorityReply, CertificateRole, Invitation, InviteReply, InviteRequest, InviteTerms, Issued, JoinReply,
+    JoinRequest, JoinToken, Member, MemberPage, MemberRole, PkiError, RenewRequest, Secret, StoredInvitation,
+    TokenRefusal, digest_of,
 };
 use fleet_registry::RegistryError;
 use http::{Method, Request, StatusCode};
@@ -26,6 +27,17 @@ pub(super) const LONGEST_BODY: usize = 64 * 1024;
 const MAX_NAMES: usize = 64;
 /// The names that every machine may have in its certificate.
 const OWN_NAMES: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
+/// How long a machine may repeat a request with which it has used its invitation, in seconds.
+const REPEAT_SECONDS: i64 = 3600;
+
+/// The reason for which a certificate is signed.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Occasion {
+    Renewal,
+    Token,
+    /// An administrator has chosen the names, and perhaps the certificate's lifetime in days.
+    Invitation(Option<u16>),
+}
 
 pub(super) fn random<const N: usize>() -> Result<[u8; N], ApiError> {
     let mut bytes = [0; N];
@@ -84,8 +96,12 @@ impl Api {
             };
         }
         check_id(&params.machine_id)?;
-        if let Some((invitation, revision)) = self.registry.invitation(&token.secret).await? {
-            return self.admit_invited(&signer, &token.secret, invitation, revision, params).await;
+        if let Some(stored) = self.use_invitation(&token.secret, &params).await? {
+            let Invitation { machine_id: id, role, names, .. } = stored.invitation;
+            let occasion = Occasion::Invitation(stored.certificate_days);
+            let reply = self.sign(&signer, &id, role, names, &params.request, occasion).await?;
+            tracing::info!(machine = %id, %role, "invited machine joined");
+            return Ok(json(&reply));
         }
         let role = self.role_of_token(&token).await?;
         if self.registry.is_alive(&params.machine_id).await? {
@@ -98,7 +114,9 @@ impl Api {
         if role == MemberRole::Worker {
             self.check_vacant(&params.machine_id).await?;
         }
-        let reply = self.sign(&signer, &params.machine_id, role, params.names, &params.request, true).await?;
+        let reply = self
+            .sign(&signer, &params.machine_id, role, params.names, &params.request, Occasion::Token)
+            .await?;
         tracing::info!(machine = %params.machine_id, %role, "machine joined");
         Ok(json(&reply))
     }
@@ -123,48 +141,63 @@ impl Api {
         Err(api_error(StatusCode::CONFLICT, &message))
     }
 
-    /// Admits an invited machine, even if its id is still registered, since the machine may have rebooted.
-    async fn admit_invited(
+    /// Uses up the invitation with this secret, and returns it. An invited machine is admitted even if its id is still
+    /// registered, since it may have rebooted.
+    async fn use_invitation(
         &self,
-        signer: &Signer,
         secret: &Secret,
-        invitation: Invitation,
-        revision: i64,
-        params: JoinRequest,
-    ) -> Result<Reply, ApiError> {
+        params: &JoinRequest,
+    ) -> Result<Option<StoredInvitation>, ApiError> {
         let id = &params.machine_id;
-        if let Err(why) = invitation.check(id, OffsetDateTime::now_utc()) {
-            tracing::warn!(machine = %id, reason = %why, "a machine was not admitted");
-            return Err(api_error(StatusCode::FORBIDDEN, &why.to_string()));
+        let now = OffsetDateTime::now_utc();
+        let check = |stored: &StoredInvitation| {
+            stored.invitation.check(id, now).map_err(|why| {
+                tracing::warn!(machine = %id, reason = %why, "a machine was not admitted");
+                api_error(StatusCode::FORBIDDEN, &why.to_string())
+            })
+        };
+        let repeated = secret.bound_to(&params.request);
+        if let Some((stored, _)) = self.registry.stored_invitation(&repeated).await? {
+            return check(&stored).map(|()| Some(stored));
         }
-        let role = invitation.role;
-        let names = invitation.names;
-        // Reset the role in case the machine was promoted. An invitation travels unencrypted, so it must not grant the
-        // promoted role.
+        let Some((mut stored, revision)) = self.registry.stored_invitation(secret).await? else {
+            return Ok(None);
+        };
+        check(&stored)?;
+        // Reset the role in case the machine was promoted. An invitation may travel unencrypted, so it must not grant
+        // the promoted role.
         self.reset_role(id).await?;
-        // Consume the invitation before issuing the certificate. If two machines present the same invitation, only one
-        // is admitted.
+        // If two machines present the same invitation, only one is admitted.
         if !self.registry.use_invitation(secret, revision).await? {
             return Err(api_error(StatusCode::FORBIDDEN, &TokenRefusal::Unknown.to_string()));
         }
-        let reply = self.sign(signer, id, role, names, &params.request, true).await?;
-        tracing::info!(machine = %id, %role, "invited machine joined");
-        Ok(json(&reply))
+        stored.invitation.expires = now.unix_timestamp() + REPEAT_SECONDS;
+        self.registry.put_invitation(&repeated, &stored, now.unix_timestamp()).await?;
+        Ok(Some(stored))
     }
 
     async fn invite(&self, request: Request<Incoming>) -> Result<Reply, ApiError> {
-        let params: InviteRequest = read(&body_of(request, LONGEST_BODY).await?)?;
+        let body = body_of(request, LONGEST_BODY).await?;
+        let params: InviteRequest = read(&body)?;
+        let terms: InviteTerms = read(&body)?;
         check_id(&params.machine_id)?;
         let authority = self.signer().authority_certificate().ok_or_else(|| not_a_signer(&[]))?;
         let now = OffsetDateTime::now_utc();
-        let secret = Secret(random()?);
+        let secret = match terms.token.map(|token| token.parse::<JoinToken>()) {
+            Some(token) => {
+                token.map_err(|error| api_error(StatusCode::BAD_REQUEST, &error.to_string()))?.secret
+            }
+            None => Secret(random()?),
+        };
         let invitation = Invitation {
             machine_id: params.machine_id,
             role: params.role,
             names: params.names,
             expires: now.unix_timestamp() + i64::from(params.valid_seconds),
         };
-        self.registry.invite(&secret, &invitation, now.unix_timestamp()).await?;
+        let mut stored = StoredInvitation::from(invitation.clone());
+        stored.certificate_days = terms.certificate_days;
+        self.registry.put_invitation(&secret, &stored, now.unix_timestamp()).await?;
         tracing::info!(machine = %invitation.machine_id, role = %invitation.role, "machine invited");
         let token = JoinToken { authority: digest_of(&authority), secret };
         Ok(json(&InviteReply { token: token.to_string() }))
@@ -198,7 +231,7 @@ impl Api {
                 members.into_iter().find(|it| it.machine_id == id).map(|it| it.names).unwrap_or_default()
             }
         };
-        let reply = self.sign(&signer, id, role, names, &params.request, false).await?;
+        let reply = self.sign(&signer, id, role, names, &params.request, Occasion::Renewal).await?;
         tracing::info!(machine = %id, "certificate renewed");
         Ok(reply)
     }
@@ -210,15 +243,20 @@ impl Api {
         role: MemberRole,
         mut names: Vec<String>,
         request: &str,
-        again: bool,
+        occasion: Occasion,
     ) -> Result<JoinReply, ApiError> {
         let authority = signer.authority().ok_or_else(|| not_a_signer(&[]))?;
         names.extend(OWN_NAMES.map(str::to_owned));
         names.sort();
         names.dedup();
-        self.check_names(id, &names).await?;
         let now = OffsetDateTime::now_utc();
-        let (assigned, life) = self.certificate_terms(id).await?;
+        let (assigned, mut life) = self.certificate_terms(id).await?;
+        match occasion {
+            Occasion::Invitation(Some(days)) => life = time::Duration::days(days.into()),
+            Occasion::Invitation(None) => {}
+            Occasion::Renewal | Occasion::Token => self.check_names(id, &names).await?,
+        }
+        let again = occasion != Occasion::Renewal;
         let role = assigned.unwrap_or(role);
         // Without this check, a worker token would be enough to take over the role of a manager that is down.
         if again && assigned.is_some() {
@@ -307,6 +345,7 @@ impl Api {
         let members = self.registry.members().await?;
         let known = alive || members.iter().any(|member| member.machine_id == id);
         if !known {
+            self.registry.withdraw_invitations(id).await?;
             return Err(api_error(StatusCode::NOT_FOUND, "machine does not exist"));
         }
         if alive && !forced {
@@ -315,10 +354,15 @@ impl Api {
             );
             return Err(api_error(StatusCode::CONFLICT, &message));
         }
-        self.registry.remove_machine(id).await?;
-        self.reset_role(id).await?;
+        self.revoke_machine(id).await?;
         tracing::info!(machine = %id, by = ?role, "machine removed");
         Ok(empty(StatusCode::NO_CONTENT))
+    }
+
+    /// Removes a machine from the fleet and from the swarm, which invalidates its certificates.
+    pub(super) async fn revoke_machine(&self, id: &str) -> Result<(), ApiError> {
+        self.registry.remove_machine(id).await?;
+        self.reset_role(id).await
     }
 
     /// Returns the `IP:PORT` addresses of the members that sign certificates.

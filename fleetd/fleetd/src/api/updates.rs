@@ -3,7 +3,9 @@
 use std::time::UNIX_EPOCH;
 
 use bytes::Bytes;
+use cluster_core::members::{Change, Member};
 use fleet_join::CertificateRole;
+use fleet_lock::removal::Leaving;
 use fleet_lock::upgrade::{self, Report, Upgrade};
 use fleet_lock::{Coordinator, PROTOCOL_HEADER, Slots};
 use http::{HeaderMap, HeaderValue, Method, Request};
@@ -16,7 +18,7 @@ use super::reply::{Reply, with_body};
 use super::{Api, Role};
 
 const LONGEST_BODY: usize = 16 * 1024;
-/// The limit for an upgrade, which has a step of about 300 bytes for each machine.
+/// The limit for an upgrade or a removal, which has up to 300 bytes for each machine.
 const LONGEST_UPGRADE: usize = 1024 * 1024;
 
 impl Api {
@@ -40,7 +42,7 @@ impl Api {
             Role::Known(CertificateRole::Machine { id, .. }) => Some(id.as_str()),
             _ => None,
         };
-        let limit = if path == "upgrade" { LONGEST_UPGRADE } else { LONGEST_BODY };
+        let limit = if matches!(path, "upgrade" | "removal") { LONGEST_UPGRADE } else { LONGEST_BODY };
         let body = body_of(request, limit).await?;
         let request = fleet_lock::Request { method: &method, path, headers: &headers, body: &body, machine };
         let coordinator =
@@ -57,6 +59,21 @@ impl Api {
 
     fn without_swarm(&self) -> Coordinator<'_> {
         Coordinator::new(&self.registry, UNIX_EPOCH.elapsed().unwrap_or_default().as_secs())
+    }
+
+    /// Takes a machine out of the store, and then out of the fleet, after which the other members stop talking to it.
+    pub(crate) async fn expel(&self, machine: Leaving) -> Result<(), String> {
+        let expel = async {
+            let plan = |all: &[Member]| {
+                all.iter()
+                    .filter(|it| machine.members.contains(&it.id))
+                    .map(|it| Change::Remove(it.id))
+                    .collect()
+            };
+            swarm_node::voters::change(self.registry.client(), plan).await?;
+            anyhow::Ok(self.revoke_machine(&machine.id).await?)
+        };
+        expel.await.map_err(|error| format!("`{}` is not removed: {error:#}", machine.name))
     }
 
     /// Reads the stored upgrade.

@@ -1,5 +1,5 @@
-//! This machine's part in a stored upgrade, which [`fleet_lock::upgrade`] describes: the leader advances the record,
-//! and each machine performs its action in its turn.
+//! This machine's part in a stored upgrade, which [`fleet_lock::upgrade`] describes: the leader advances the record
+//! in `operations`, and each machine performs its action in its turn.
 //!
 //! An action restarts this daemon or the whole machine. Each round therefore reads what has been done from the machine,
 //! and remembers nothing.
@@ -10,45 +10,20 @@ mod image;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
-use fleet_lock::upgrade::{self, Action, Boot, Event, Outcome, Phase, Report, Step, Timer, Upgrade};
-use swarm_store::Feed;
+use fleet_lock::upgrade::{self, Action, Boot, Event, Outcome, Phase, Report, Step, Upgrade};
 use tokio::process::Command;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{sleep, timeout};
 
 use crate::api::Api;
+use crate::operations::Record;
 
-/// The pause between rounds. It is not shorter because a drain reads the whole cluster's state in each round.
-const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The time after which a computer that is still up is told to restart again.
 const REBOOT_TIMEOUT: Duration = Duration::from_secs(120);
-
-/// Advances the stored upgrade whenever this machine is the leader. While none runs, it only watches the store.
-pub(crate) async fn lead(api: Api) {
-    api.until_not_a_worker().await;
-    let mut record = Record::of(&api);
-    let mut timer = Timer::default();
-    let start = Instant::now();
-    loop {
-        record.until(|upgrade| upgrade.current().is_some()).await;
-        let advanced = match api.registry.leader().await {
-            Ok(Some(leader)) if leader == api.machine => {
-                api.coordinator().await.advance_upgrade(&mut timer, start.elapsed()).await
-            }
-            Ok(_) => Err("another machine leads".to_owned()),
-            Err(error) => Err(error.to_string()),
-        };
-        if let Err(error) = advanced {
-            // The scheduler reports outages of the store. They do not count against a machine's time.
-            tracing::debug!(%error, "the upgrade was not advanced");
-            timer = Timer::default();
-        }
-    }
-}
 
 /// Performs this machine's action whenever the stored upgrade says that it is due.
 pub(crate) async fn follow(api: Api) {
     let machine = api.machine.clone();
-    let mut record = Record::of(&api);
+    let mut record = Record::<Upgrade>::new(&api, upgrade::key(&api.registry));
     let mut last_error = String::new();
     loop {
         let upgrade = record.until(|upgrade| upgrade.turn_of(&machine).is_some()).await;
@@ -105,37 +80,4 @@ fn this_boot() -> Result<Boot> {
     let release = read("/etc/os-release")?;
     let version = release.lines().find_map(|line| line.strip_prefix("VERSION_ID=")).unwrap_or_default();
     Ok(Boot::new(&read("/proc/sys/kernel/random/boot_id")?, version.trim_matches('"')))
-}
-
-/// The stored upgrade, as a watch last showed it.
-struct Record {
-    feed: Feed,
-    upgrade: Option<Upgrade>,
-}
-
-impl Record {
-    fn of(api: &Api) -> Self {
-        Self { feed: Feed::new(api.registry.client().clone(), upgrade::key(&api.registry)), upgrade: None }
-    }
-
-    /// Returns the upgrade once `is_due` holds for it: after each change, and otherwise once in each interval.
-    async fn until(&mut self, is_due: impl Fn(&Upgrade) -> bool) -> Upgrade {
-        loop {
-            let was_due = self.upgrade.as_ref().is_some_and(&is_due);
-            tokio::select! {
-                batch = self.feed.next() => {
-                    if batch.is_snapshot {
-                        self.upgrade = None;
-                    }
-                    if let Some(entry) = batch.entries.iter().rfind(|entry| entry.key.is_empty()) {
-                        self.upgrade = entry.record::<Option<Upgrade>>().flatten();
-                    }
-                }
-                () = sleep(POLL_INTERVAL), if was_due => {}
-            }
-            if let Some(upgrade) = self.upgrade.as_ref().filter(|upgrade| is_due(upgrade)) {
-                return upgrade.clone();
-            }
-        }
-    }
 }

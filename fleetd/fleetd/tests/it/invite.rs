@@ -39,6 +39,17 @@ fn an_invited_machine_gets_in_once_and_as_nobody_else() {
     assert!(names.contains("metal1") && !names.contains("manager.demo"), "{names}");
     assert!(refusal(join(port, &token, "m7", &[])).contains("its secret is not one of this cluster"));
 
+    // A machine that has lost the answer repeats its request, which works until the machine is removed.
+    let token = invited(dir, "m9", 60);
+    let signing = fleet_join::SigningRequest::create("m9").expect("a key").request;
+    let body = json!({ "token": token.to_string(), "machineID": "m9", "names": [], "request": signing });
+    let is_admitted =
+        || socket_call(dir, "POST", "/join", &body.to_string()).json()["certificate"].is_string();
+    assert!(is_admitted() && is_admitted());
+    assert!(refusal(join(port, &token, "m9", &[])).contains("its secret is not one of this cluster"));
+    socket_call(dir, "DELETE", "/machines/m9", "");
+    assert!(!is_admitted());
+
     // The machine reboots, and its new invitation replaces an unused one.
     let unused = invited(dir, "m7", 60);
     let next = invited(dir, "m7", 60);

@@ -37,10 +37,11 @@ const PROVIDED: [&str; 2] = ["50-cloud-init-", "zz-cloud"];
 
 /// The paths that prevent a machine from becoming a template, each with a description for the error message. They hold
 /// keys and memberships, which clones must not share. Simply deleting these paths would lose data or access.
-const OBSTACLES: [(&str, &str); 6] = [
+const OBSTACLES: [(&str, &str); 7] = [
     ("/etc/docker/server-key.pem", "the key of its engine"),
     ("/var/lib/fleet/tls", "its place in a cluster"),
     ("/var/lib/fleet/discovery.json", "its place in a cluster"),
+    ("/var/lib/fleet/join.json", "its place in a cluster"),
     ("/var/lib/kv/member", "its member of a store"),
     ("/var/lib/kubernetes", "its place in Kubernetes"),
     ("/opt/rmachine/owner", "its owner"),

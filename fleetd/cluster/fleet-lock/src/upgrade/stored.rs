@@ -5,15 +5,11 @@ use std::time::Duration;
 
 use fleet_registry::{Key, Registry};
 use hostos_api::update::{DEFAULT_GROUP, LockClient};
-use kv_client::Txn;
 
 use super::{Observation, Outcome, Phase, Report, Step, Upgrade};
 use crate::Coordinator;
 use crate::error::Error;
 use crate::stored::Stored;
-
-/// How often a change is tried while the leader changes the record too.
-const ATTEMPTS: usize = 5;
 
 /// Returns the key of the record, whose value is an [`Upgrade`] or `null`.
 #[must_use]
@@ -72,7 +68,7 @@ impl Coordinator<'_> {
             return Ok(());
         }
         stored.value = Some(upgrade);
-        self.write_upgrade(&stored).await
+        stored.write(self.registry.client()).await
     }
 
     /// Takes or releases the restart lock, if the step's phase calls for that.
@@ -143,23 +139,6 @@ impl Coordinator<'_> {
         &self,
         change: impl Fn(&mut Option<Upgrade>) -> Result<(), Error>,
     ) -> Result<(), Error> {
-        for _ in 0..ATTEMPTS {
-            let mut stored = self.upgrade().await?;
-            let before = stored.value.clone();
-            change(&mut stored.value)?;
-            if stored.value == before {
-                return Ok(());
-            }
-            match self.write_upgrade(&stored).await {
-                Err(Error::Contended) => {}
-                result => return result,
-            }
-        }
-        Err(Error::Contended)
-    }
-
-    async fn write_upgrade(&self, stored: &Stored<Option<Upgrade>>) -> Result<(), Error> {
-        let txn = stored.write_in(Txn::new());
-        if self.registry.client().txn(txn).await?.succeeded { Ok(()) } else { Err(Error::Contended) }
+        Stored::change(self.registry.client(), key(self.registry), change).await
     }
 }

@@ -4,7 +4,7 @@
 //! autolock the files that hold keys are links into `/run`, and the disk has only a sealed copy.
 
 use std::fs;
-use std::os::unix::fs::{MetadataExt as _, chown, symlink};
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, chown, symlink};
 use std::path::PathBuf;
 
 use anyhow::{Context as _, Result, bail};
@@ -20,6 +20,8 @@ const SEALED: &str = "locked";
 /// `ca.pem` are assumed to have been added by the administrator.
 const ROTATING: &str = "rotating";
 const PURPOSE: &str = "the machine's credentials";
+/// The group of the administrators on our image, which is the primary group of the user `core`.
+const ADMINISTRATORS: u32 = 500;
 
 /// The two directories that hold the credentials, one on disk and one in memory.
 pub struct Keys {
@@ -172,6 +174,29 @@ impl Keys {
             (true, false) => remove(&self.path(ROTATING)),
             _ => Ok(()),
         }
+    }
+
+    /// Creates the directory. On our image, the administrators can then read the member's key, which `etcdctl` needs.
+    pub(crate) fn create_directory(&self) -> Result<()> {
+        let is_our_image = fs::read_to_string("/etc/os-release")
+            .is_ok_and(|release| release.lines().any(|line| line == "ID=rmachine"));
+        let create = || {
+            fs::create_dir_all(&self.disk)?;
+            if is_our_image {
+                chown(&self.disk, None, Some(ADMINISTRATORS))?;
+                fs::set_permissions(&self.disk, fs::Permissions::from_mode(0o2755))?;
+            }
+            std::io::Result::Ok(())
+        };
+        create().with_context(|| format!("could not create {}", self.disk.display()))
+    }
+
+    /// Deletes all files. The directory keeps the group that an administrator has given it.
+    pub(crate) fn clear(&self) -> Result<()> {
+        for entry in self.disk.read_dir().into_iter().flatten() {
+            remove(&entry?.path())?;
+        }
+        remove(&self.memory)
     }
 
     /// Removes both directories.

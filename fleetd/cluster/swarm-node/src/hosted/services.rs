@@ -4,6 +4,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
+use fleet_join::MemberRole;
 use tokio::process::Command;
 
 /// The data directory of this machine's member.
@@ -22,6 +23,22 @@ pub async fn start_store() -> Result<()> {
     // The service may have reached its start limit while it had no keys, or after its member was removed.
     let _ = systemctl("reset-failed kv.service").await;
     systemctl("enable --now kv.service").await
+}
+
+/// Enables the daemons of a role at boot, and starts them without waiting.
+pub async fn start_for(role: MemberRole) -> Result<()> {
+    let units = if role == MemberRole::Manager { "kv.service fleet.service" } else { "fleet.service" };
+    // A service that has not failed may make this fail, which does no harm.
+    let _ = systemctl(&format!("reset-failed {units}")).await;
+    systemctl(&format!("enable {units}")).await?;
+    // The links that enable the services must survive a power cut.
+    nix::unistd::sync();
+    systemctl(&format!("start --no-block {units}")).await
+}
+
+/// Stops both daemons for good.
+pub(crate) async fn disable_both() -> Result<()> {
+    systemctl("disable --now fleet.service kv.service").await
 }
 
 /// Restarts the store member if it is running, so that it rereads its settings.

@@ -1,4 +1,4 @@
-//! Edits the settings in `/etc` that locate the store and configure this machine's member. Other lines are preserved.
+//! Edits the daemons' settings in `/etc`. Every change goes through `write`, which preserves all other lines.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::Path;
@@ -6,6 +6,7 @@ use std::path::Path;
 use anyhow::{Context as _, Result};
 use cluster_core::settings::{self, ENVIRONMENT_FILE as ENVIRONMENT, FLEET_FILE as FLEET, STORE_FILE as KV};
 
+use crate::joining::Request;
 use crate::rules::{self, OF_A_CLUSTER};
 use crate::voters::url;
 
@@ -28,15 +29,19 @@ pub fn set_endpoints(stores: &[SocketAddr]) -> Result<()> {
     edit(ENVIRONMENT, &[], &[settings::environment_stores(&urls)])
 }
 
-/// Configures fleetd on a machine that has found its cluster by itself.
-pub fn configure_fleet(address: IpAddr, stores: &[SocketAddr]) -> Result<()> {
-    let urls: Vec<String> = stores.iter().copied().map(url).collect();
-    if let Some(directory) = Path::new(FLEET).parent() {
-        std::fs::create_dir_all(directory)
-            .with_context(|| format!("could not create {}", directory.display()))?;
+/// What happens to a key that a file assigns already.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Existing {
+    Keep,
+    Replace,
+}
+
+/// Writes the settings of a machine that joins a cluster.
+pub(crate) fn configure(request: &Request, existing: Existing) -> Result<()> {
+    for (file, lines) in request.settings() {
+        write(file, &[], &lines, existing)?;
     }
-    edit(FLEET, &[], &settings::fleet(address, &urls, settings::FLEET_TIMEOUTS))?;
-    edit(ENVIRONMENT, &[], &settings::environment(address, &urls))
+    rules::upgrade(Path::new("/etc"))
 }
 
 /// The address at which other members reach this machine.
@@ -74,23 +79,11 @@ pub fn configure_store(name: &str, address: IpAddr, initial_cluster: &str) -> Re
         format!("ETCD_INITIAL_CLUSTER={initial_cluster}"),
         "ETCD_INITIAL_CLUSTER_STATE=existing".to_owned(),
     ];
-    let defaults = if Path::new(KV).exists() {
-        Vec::new()
-    } else {
-        settings::store(address, settings::HEARTBEAT_MS, true)
-    };
-    edit(KV, &["ETCD_DISCOVERY", "ETCD_INITIAL_SNAPSHOT"], &[&defaults[..], &entry].concat())?;
+    if !Path::new(KV).exists() {
+        edit(KV, &[], &settings::store(address, settings::HEARTBEAT_MS, true))?;
+    }
+    edit(KV, &["ETCD_DISCOVERY", "ETCD_INITIAL_SNAPSHOT"], &entry)?;
     rules::upgrade(Path::new("/etc"))
-}
-
-/// Lets kvd start as the only member of a new store.
-pub fn configure_first_store(name: &str, address: IpAddr, token: &str) -> Result<()> {
-    configure_store(name, address, &format!("{name}={}", url(super::ports(address).peers)))?;
-    edit(
-        KV,
-        &[],
-        &["ETCD_INITIAL_CLUSTER_STATE=new".to_owned(), format!("ETCD_INITIAL_CLUSTER_TOKEN={token}")],
-    )
 }
 
 /// Removes kvd's assignments to the variables in `dropped`, and writes `lines`.
@@ -106,14 +99,36 @@ pub fn initial_snapshot() -> Option<String> {
 
 /// Removes the assignments to the keys in `dropped`, and writes `lines`, replacing assignments to the same keys.
 fn edit(file: &str, dropped: &[&str], lines: &[String]) -> Result<()> {
-    fn key(line: &str) -> &str {
-        line.split('=').next().unwrap_or_default().trim()
-    }
+    write(file, dropped, lines, Existing::Replace)
+}
+
+fn write(file: &str, dropped: &[&str], lines: &[String], existing: Existing) -> Result<()> {
     let path = Path::new(file);
     let old = path.exists().then(|| text_input::read(path)).transpose();
     let old = old.with_context(|| format!("could not read {file}"))?.unwrap_or_default();
+    let new = merge(&old, dropped, lines, existing);
+    if new == old {
+        return Ok(());
+    }
+    let directory = path.parent().map_or(Ok(()), std::fs::create_dir_all);
+    directory.with_context(|| format!("could not create the directory of {file}"))?;
+    rules::write(path, &new)
+}
+
+fn merge(old: &str, dropped: &[&str], lines: &[String], existing: Existing) -> String {
+    fn key(line: &str) -> &str {
+        line.split('=').next().unwrap_or_default().trim()
+    }
+    let is_written =
+        |new: &&str| existing == Existing::Replace || old.lines().all(|old| key(old) != key(new));
+    let lines: Vec<&str> = lines.iter().map(String::as_str).filter(is_written).collect();
     let stays = |old: &&str| !dropped.contains(&key(old)) && !lines.iter().any(|new| key(new) == key(old));
-    let new = old.lines().filter(stays).chain(lines.iter().map(String::as_str));
-    let new: String = new.flat_map(|line| [line, "\n"]).collect();
-    if new == old { Ok(()) } else { rules::write(path, &new) }
+    old.lines().filter(stays).chain(lines.iter().copied()).flat_map(|line| [line, "\n"]).collect()
+}
+
+#[test]
+fn the_users_own_lines_stay() {
+    let lines = ["A=2".to_owned(), "B=3".to_owned()];
+    assert_eq!(merge("PATH=/bin\nA = 1", &[], &lines, Existing::Replace), "PATH=/bin\nA=2\nB=3\n");
+    assert_eq!(merge("PATH=/bin\nA = 1", &["PATH"], &lines, Existing::Keep), "A = 1\nB=3\n");
 }

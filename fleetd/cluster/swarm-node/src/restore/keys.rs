@@ -13,16 +13,18 @@ pub const UNFINISHED: &str = "/_coreos.com/fleet/admin/unfinished/";
 pub const MACHINE_LIST: &str = "/_coreos.com/fleet/admin/machines";
 /// The prefix of the options with which each machine was created. Only administrators and managers can read it.
 pub const MACHINE_OPTIONS: &str = "/_rmachine/cluster/options/";
-/// The prefix of each machine's settings in the fleet, among them the [mark of its removal](removed_id).
-pub const SETTINGS: &str = "/_coreos.com/fleet/setting/";
+/// The prefix that maps each machine id to the account in which fleetd authorises the administrators' ssh keys.
+pub const SSH_ACCOUNTS: &str = "/_rmachine/cluster/public/ssh-account/";
 /// The `store_id` of a list of machines that a restore has carried over from the replaced store.
 pub const CARRIED_OVER: u64 = 0;
 
+/// The prefix of each machine's settings in the fleet, among them the [mark of its removal](removed_id).
+pub const SETTINGS: &str = "/_coreos.com/fleet/setting/";
 pub(crate) const INVITATIONS: &str = "/_coreos.com/fleet/join/invitation/";
 pub(super) const TOKENS: &str = "/_coreos.com/fleet/join/token/";
 pub(super) const MEMBERS: &str = "/_coreos.com/fleet/join/member/";
-pub(super) const REVOKED: &str = "/_coreos.com/fleet/join/revoked/";
-pub(super) const APPLICATIONS: &str = "/_coreos.com/fleet/join/application/";
+pub(crate) const REVOKED: &str = "/_coreos.com/fleet/join/revoked/";
+pub(crate) const APPLICATIONS: &str = "/_coreos.com/fleet/join/application/";
 pub(super) const ONLY_WORKERS: &str = "/_coreos.com/fleet/join/only-worker/";
 pub(super) const NODES: &str = "/_rmachine/swarm/state/node/";
 pub(super) const HOMES: &str = "/_rmachine/swarm/state/home/";
@@ -77,12 +79,13 @@ pub(super) const TABLE: &[(&str, Rule)] = &[
     // Written by workstations.
     (CONFINED_WORKERS, Rule::Both),
     (CLOSED_PREFIXES, Rule::Both),
-    ("/_rmachine/cluster/public/ssh-account/", Rule::Both),
+    (SSH_ACCOUNTS, Rule::Both),
     (MACHINE_LIST, Rule::Present),
     (MACHINE_OPTIONS, Rule::Present),
     (UNFINISHED, Rule::Present),
-    // An upgrade that ran during the backup must not begin again.
+    // An upgrade or a removal that ran during the backup must not begin again.
     ("/_coreos.com/fleet/update/upgrade", Rule::Present),
+    ("/_coreos.com/fleet/update/removal", Rule::Present),
     (ORIGIN, Rule::Present),
 ];
 
@@ -96,7 +99,6 @@ pub(super) fn removal_mark(id: &str) -> String {
 }
 
 /// Returns the machine that `key` marks as removed, if it is such a mark.
-#[must_use]
 pub fn removed_id(key: &str) -> Option<&str> {
     key.strip_prefix(SETTINGS)?.strip_suffix("/removed").filter(|id| !id.contains('/'))
 }

@@ -160,3 +160,11 @@ impl Origin {
         crate::cluster::Cluster(client.clone()).get_local(keys::ORIGIN).await
     }
 }
+
+/// Removes the floating addresses from a backup.
+pub fn remove_floating_addresses(snapshot: &mut kv_snapshot::Snapshot) -> std::io::Result<()> {
+    for address in snapshot.get_prefix(floating_core::PREFIX)? {
+        snapshot.delete(String::from_utf8_lossy(&address.key).into_owned())?;
+    }
+    Ok(())
+}
