@@ -6,22 +6,18 @@
 use std::collections::BTreeSet;
 
 use fleet_join::Issued;
-use kv_client::Client;
 use machine_control::context::Context;
 use machine_control::failure::Failure;
 use machine_control::machine::Machine;
-use machine_control::tasks::runtime;
 use machine_pki::Certificate;
 use machine_types::MachineName;
 use scaled_timeout::scaled;
 use serde::{Deserialize, Serialize};
-use swarm_node::rules::CLOSED_PREFIXES;
+use swarm_node::cluster::Cluster;
 use time::{Duration, OffsetDateTime};
 
-use crate::backup;
+use crate::kv::Kv;
 
-const RECORDS: &str = "/_coreos.com/fleet/join/application/";
-const REVOKED: &str = "/_coreos.com/fleet/join/revoked/";
 /// The file in the cluster's directory that lists the certificates which this workstation has revoked.
 const REMEMBERED: &str = "revoked-certificates.json";
 /// The timeout for reading the record. `status` must not wait long for a member that has just failed.
@@ -101,24 +97,18 @@ impl<'a> Applications<'a> {
         let ca = machine_store::read(&self.context.store.cluster(self.cluster).join("ca.pem"))?;
         let ca = String::from_utf8_lossy(&ca);
         let now = OffsetDateTime::now_utc();
-        let (mut stored, revoked) = self.call(async |client| {
-            let read =
-                async { Ok((client.get_prefix(RECORDS).await?.kvs, client.get_prefix(REVOKED).await?.kvs)) };
+        let (stored, revoked) = self.call(async |store| {
+            let read = async { Ok((store.applications::<Record>().await?, store.revoked_serials().await?)) };
             tokio::time::timeout(scaled(READ_TIMEOUT), read)
                 .await
                 .map_err(|_| kv_client::Error::Timeout(scaled(READ_TIMEOUT)))?
         })?;
-        let revoked: BTreeSet<&[u8]> = revoked.iter().map(|pair| &pair.key[REVOKED.len()..]).collect();
-        stored.sort_by_key(|pair| pair.create_revision);
         let revoked_here = remembered(self.context, self.cluster)?;
         let mut listed = Vec::new();
-        for pair in stored {
-            let record: Record = serde_json::from_slice(&pair.value).map_err(|error| {
-                Failure::because(format!("the key {} is damaged", pair.key.escape_ascii()), &error)
-            })?;
-            let mut is_revoked = revoked.contains(record.issued.serial.as_bytes());
+        for record in stored {
+            let mut is_revoked = revoked.contains(&record.issued.serial);
             if !is_revoked && revoked_here.contains(&record.issued) {
-                self.put(format!("{REVOKED}{}", record.issued.serial), &record.issued)?;
+                self.call(async |store| store.revoke_certificate(&record.issued).await)?;
                 eprintln!("note: the store had lost the revocation of `{}`, so it was repeated", record.name);
                 is_revoked = true;
             }
@@ -137,13 +127,13 @@ impl<'a> Applications<'a> {
             .iter()
             .any(|(other, state)| other.prefix == record.prefix && *state != State::Revoked)
         {
-            self.call(async |client| client.put(format!("{CLOSED_PREFIXES}{}", record.prefix), "").await)?;
+            self.call(async |store| store.close_prefix(&record.prefix).await)?;
         }
-        self.put(format!("{RECORDS}{}", record.issued.serial), record)
+        self.call(async |store| store.add_application(&record.issued.serial, record).await)
     }
 
     pub fn revoke(&self, issued: &Issued) -> Result<(), Failure> {
-        self.put(format!("{REVOKED}{}", issued.serial), issued)?;
+        self.call(async |store| store.revoke_certificate(issued).await)?;
         let mut all = remembered(self.context, self.cluster)?;
         all.push(issued.clone());
         let file = self.context.store.cluster(self.cluster).join(REMEMBERED);
@@ -158,21 +148,17 @@ impl<'a> Applications<'a> {
 
     /// Returns the endpoints at which applications reach the voting members.
     pub fn endpoints(&self) -> Result<Vec<String>, Failure> {
-        let voters =
-            self.call(async |client| client.members().await)?.into_iter().filter(|it| !it.is_learner);
+        let voters = self
+            .call(async |store| Ok(store.client().members().await?))?
+            .into_iter()
+            .filter(|it| !it.is_learner);
         Ok(Vec::from_iter(voters.flat_map(|member| member.client_ur_ls).collect::<BTreeSet<_>>()))
     }
 
-    fn put(&self, key: String, value: &impl Serialize) -> Result<(), Failure> {
-        let value = serde_json::to_vec(value).expect("a record is plain JSON");
-        self.call(async |client| client.put(key, value).await.map(drop))
-    }
-
-    fn call<T>(&self, work: impl AsyncFnOnce(&Client) -> kv_client::Result<T>) -> Result<T, Failure> {
+    fn call<T>(&self, work: impl AsyncFnOnce(Cluster) -> anyhow::Result<T>) -> Result<T, Failure> {
         let machine = Machine::load(self.context, self.member)?;
-        runtime()?.block_on(async {
-            let result = work(&backup::client(self.context, self.cluster, &machine)?).await;
-            result.map_err(|error| Failure::because(format!("the kv of `{}` failed", self.member), &error))
+        Kv::call_member(self.context, self.cluster, &machine, async |client| {
+            work(Cluster(client.clone())).await
         })
     }
 }

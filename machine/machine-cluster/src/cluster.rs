@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use machine_control::context::Context;
 use machine_control::failure::Failure;
-use machine_control::joined::Membership;
 use machine_control::machine::Machine;
 use machine_core::cluster::{CLUSTER_VERSION, Cluster};
 use machine_store::Lock;
@@ -151,7 +150,7 @@ pub fn names_around(context: &Context, machines: &[MachineName]) -> Vec<MachineN
 /// such workers, so they are not trusted to report on the cluster and do not count towards a majority.
 pub fn machines(context: &Context, name: &MachineName) -> Result<Vec<Machine>, Failure> {
     let mut machines = all_machines(context, name)?;
-    machines.retain(|machine| !crate::joined::is_worker(machine));
+    machines.retain(|machine| machine.capabilities().may_serve_store);
     Ok(machines)
 }
 
@@ -166,7 +165,8 @@ pub fn managed_machines(context: &Context, name: &MachineName) -> Result<Vec<Mac
 
 /// Returns whether rmachine manages a machine, which is false for a worker that joined by itself.
 pub(crate) fn is_managed(machine: &Machine) -> bool {
-    Membership::of(&machine.record).is_none_or(|member| member.serves_store || member.origin.is_some())
+    let capabilities = machine.capabilities();
+    capabilities.may_serve_store || capabilities.can_be_provisioned
 }
 
 /// Returns all the cluster's machines that are in the store.

@@ -4,6 +4,7 @@
 //! A TCP probe distinguishes a slow member from a machine that is off, because the kernel accepts a connection however
 //! busy the daemon is. A slow member gets the whole timeout, and a machine that is off gets only a short timeout.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::StreamExt as _;
@@ -12,16 +13,17 @@ use http::Method;
 use kv_client::fetch::fetch;
 use kv_client::{Client, Config, Tls};
 use machine_control::context::Context;
+use machine_control::engine;
 use machine_control::failure::{Failure, FailureKind, chain};
-use machine_control::{engine, tasks};
-use machine_core::ports::KV_PORT;
 use machine_types::MachineName;
 use scaled_timeout::scaled;
 use serde_json::Value;
+use swarm_node::cluster::Cluster;
 use swarm_node::restore::keys::MACHINE_LIST;
 use tokio::runtime::Runtime;
 
-use crate::{cluster, kv, members};
+use crate::kv::{self, Kv};
+use crate::members;
 
 /// The timeout for callers that cannot do without the store.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(10);
@@ -37,7 +39,7 @@ const HEAD_START: Duration = Duration::from_secs(1);
 
 pub(crate) struct Connection {
     client: Client,
-    runtime: Runtime,
+    runtime: Arc<Runtime>,
     /// The store's cluster id, which every restore and recovery changes.
     pub(crate) store_id: u64,
 }
@@ -65,14 +67,18 @@ impl Connection {
     /// Connects with this workstation's certificate. `limit` is the timeout for connecting and for each later call. It
     /// is first scaled by `--timeout` and capped at `LONGEST_TIMEOUT`.
     pub(crate) fn open(context: &Context, name: &MachineName, limit: Duration) -> Result<Self, ConnectError> {
-        let unusable = |failure: Failure| ConnectError::NoAnswer(failure.message);
-        let tls = kv::tls(&context.store.cluster(name)).map_err(unusable)?;
-        Self::to(&endpoints(context, name).map_err(unusable)?, &tls, limit)
+        let kv =
+            Kv::without_renewal(context, name).map_err(|failure| ConnectError::NoAnswer(failure.message))?;
+        kv.connect(limit)
     }
 
     /// Connects to the first serving member among `endpoints`, which have the form `HOST:PORT`.
-    pub(crate) fn to(endpoints: &[String], tls: &Tls, limit: Duration) -> Result<Self, ConnectError> {
-        let runtime = tasks::runtime().map_err(|failure| ConnectError::NoAnswer(failure.message))?;
+    pub(crate) fn to(
+        endpoints: &[&str],
+        tls: &Tls,
+        runtime: Arc<Runtime>,
+        limit: Duration,
+    ) -> Result<Self, ConnectError> {
         let (client, store_id) = runtime.block_on(async {
             let mut attempts: FuturesUnordered<_> =
                 endpoints.iter().map(|at| connect(at, tls, scaled(limit).min(LONGEST_TIMEOUT))).collect();
@@ -89,6 +95,17 @@ impl Connection {
         Ok(Self { client, runtime, store_id })
     }
 
+    /// Makes typed requests in the keys of the cluster's membership.
+    pub(crate) fn membership<T>(
+        &self,
+        work: impl AsyncFnOnce(Cluster) -> anyhow::Result<T>,
+    ) -> Result<T, Failure> {
+        self.runtime.block_on(work(Cluster(self.client.clone()))).map_err(|error| {
+            let kind = error.downcast_ref().map_or(FailureKind::Other, members::kind_of);
+            Failure::new(format!("the cluster's store failed: {error:#}")).with_kind(kind)
+        })
+    }
+
     pub(crate) fn call<T, E>(&self, work: impl AsyncFnOnce(&Client) -> Result<T, E>) -> Result<T, Failure>
     where
         E: Into<Box<dyn std::error::Error>>,
@@ -100,14 +117,6 @@ impl Connection {
             Failure::because("the cluster's store failed", &*error).with_kind(kind)
         })
     }
-}
-
-/// Returns the kv endpoint of each machine that may run a store member, as reached from this workstation.
-pub(crate) fn endpoints(context: &Context, name: &MachineName) -> Result<Vec<String>, Failure> {
-    Ok(cluster::machines(context, name)?
-        .iter()
-        .filter_map(|machine| cluster::endpoint(machine, KV_PORT))
-        .collect())
 }
 
 /// Creates a client of one member, whether or not that member serves. Call it inside a runtime.

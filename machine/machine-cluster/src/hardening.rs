@@ -8,7 +8,6 @@ use machine_control::failure::Failure;
 use machine_control::machine::Machine;
 use machine_control::ssh;
 use machine_types::MachineName;
-use swarm_node::rules::{CLOSED_PREFIXES, CONFINED_WORKERS};
 
 use crate::applications::{Applications, State};
 use crate::connection::{Connection, TIMEOUT};
@@ -21,8 +20,7 @@ const CHECK_RELEASE: &str = "PATH=/opt/rmachine/bin:$PATH; fleetctl create-key -
 /// Restricts a new cluster so that units submitted by workers cannot run on managers. Failures are printed as warnings.
 pub fn confine_workers(context: &Context, cluster: &MachineName) {
     let confine = || {
-        Connection::open(context, cluster, TIMEOUT)?
-            .call(async |client| client.put(CONFINED_WORKERS, "").await)
+        Connection::open(context, cluster, TIMEOUT)?.membership(async |store| store.confine_workers().await)
     };
     if let Err(failure) = crate::kv::retry(TIMEOUT, confine) {
         eprintln!(
@@ -45,7 +43,7 @@ pub fn warnings(context: &Context, cluster: &MachineName, member: &MachineName) 
     let missing = read().unwrap_or_default();
     missing
         .iter()
-        .map(|key| format!("workers can {}: `rmachine cluster harden {cluster}` ends that", opening(key)))
+        .map(|opening| format!("workers can {opening}: `rmachine cluster harden {cluster}` ends that"))
         .collect()
 }
 
@@ -61,11 +59,14 @@ pub fn harden(context: &Context, cluster: &MachineName) -> Result<(), Failure> {
     let (member, _) = observation.newest().ok_or_else(|| quorum::no_majority(&observation.quorum))?;
     let store = Connection::open(context, cluster, TIMEOUT)?;
     let missing = missing(&store, &Applications::new(context, cluster, member))?;
-    for key in &missing {
-        store.call(async |client| client.put(key.clone(), "").await)?;
-        eprintln!("workers can no longer {}", opening(key));
+    for opening in &missing {
+        store.membership(async |store| match opening {
+            Opening::Prefix(prefix) => store.close_prefix(prefix).await,
+            Opening::Units => store.confine_workers().await,
+        })?;
+        eprintln!("workers can no longer {opening}");
     }
-    if missing.contains(CONFINED_WORKERS) {
+    if missing.contains(&Opening::Units) {
         eprintln!(
             "hint: existing units stay where they are; review them with `rmachine fleetctl list-units`"
         );
@@ -75,23 +76,27 @@ pub fn harden(context: &Context, cluster: &MachineName) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Returns the kv keys that a hardened cluster has and this cluster lacks. Each key turns on one restriction.
-fn missing(store: &Connection, applications: &Applications<'_>) -> Result<BTreeSet<String>, Failure> {
-    let in_use = applications.list()?.into_iter().filter(|(_, state)| *state != State::Revoked);
-    let prefixes = in_use.map(|(record, _)| format!("{CLOSED_PREFIXES}{}", record.prefix));
-    let mut missing = BTreeSet::new();
-    for key in prefixes.chain([CONFINED_WORKERS.to_owned()]) {
-        if store.call(async |client| client.get(key.clone()).await)?.is_none() {
-            missing.insert(key);
-        }
-    }
-    Ok(missing)
+/// Something that workers can do, and that a hardened cluster denies them.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum Opening {
+    Prefix(String),
+    Units,
 }
 
-/// Describes what workers can do while this hardening key is missing.
-fn opening(key: &str) -> String {
-    match key.strip_prefix(CLOSED_PREFIXES) {
-        Some(prefix) => format!("read and write an application's keys below `{prefix}`"),
-        None => "run units on managers".to_owned(),
+impl std::fmt::Display for Opening {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Self::Prefix(prefix) => write!(f, "read and write an application's keys below `{prefix}`"),
+            Self::Units => f.write_str("run units on managers"),
+        }
     }
+}
+
+/// Returns the openings that this cluster has not closed.
+fn missing(store: &Connection, applications: &Applications<'_>) -> Result<BTreeSet<Opening>, Failure> {
+    let closed = store.membership(async |store| store.closed_prefixes().await)?;
+    let in_use = applications.list()?.into_iter().filter(|(_, state)| *state != State::Revoked);
+    let open = in_use.map(|(record, _)| record.prefix).filter(|prefix| !closed.contains(prefix));
+    let is_confined = store.membership(async |store| store.are_workers_confined().await)?;
+    Ok(open.map(Opening::Prefix).chain((!is_confined).then_some(Opening::Units)).collect())
 }

@@ -130,7 +130,8 @@ impl Reports {
         });
         self.clocks.extend(engines.iter().filter_map(|(name, _, clock)| Some((name.clone(), (*clock)?))));
         let mut found: Vec<_> = engines.into_iter().map(|(name, problems, _)| (name, problems)).collect();
-        let is_running_worker = |it: &Liveness| crate::joined::is_worker(&it.machine) && !it.is_unreachable;
+        let is_running_worker =
+            |it: &Liveness| !it.machine.capabilities().may_serve_store && !it.is_unreachable;
         let joined =
             cluster.members.iter().filter(|(name, _)| probed.get(*name).is_some_and(is_running_worker));
         found.extend(joined.filter_map(|(name, member)| {

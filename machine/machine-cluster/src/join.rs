@@ -1,6 +1,5 @@
-//! Implements `rmachine cluster join`, which makes a running machine a member. The machine receives its cluster
-//! settings over ssh. They are the same settings that machines on a switch get in their Ignition config. New machines
-//! of a routed cluster join in the same way.
+//! Implements `rmachine cluster join`, which makes a running machine a member. The machine receives its request over
+//! ssh. New machines whose address is not known before they boot join in the same way.
 
 use std::net::Ipv4Addr;
 use std::time::Duration;
@@ -16,13 +15,13 @@ use machine_core::driver::Observer;
 use machine_driver::Attachment;
 use machine_types::{MachineName, State};
 
-use crate::kv::{Kv, eventually};
+use crate::kv::Kv;
 use crate::leave::detach;
-use crate::member::{JOIN_TIMEOUT, announce, configure, wait_until_voting, wait_until_working};
+use crate::member::{copy_certificate, deliver, record_machine, wait_until_voting, wait_until_working};
 use crate::membership::deregister;
 use crate::plan::Plan;
 use crate::quorum::{machine_of, observe, require_majority};
-use crate::routing::{self, PeerAddress};
+use crate::routing::{self, Network, PeerAddress};
 use crate::{cluster, daemons, firewall, keys, kubernetes, moved, roles, roster, switch, turn};
 
 /// How long a machine waits for its turn to join. The store accepts one learner at a time, so machines queue.
@@ -79,21 +78,25 @@ pub fn join_with(
     if let Some(learner) = started_learner(context, &record, name) {
         return crate::member::finish_learner(context, cluster, name, learner);
     }
-    if let Some(own) = crate::joined::membership_of(context, name)
-        && (own.cluster != *cluster || record.members.contains_key(name))
+    if let Some(source) = machine.capabilities().cached_from
+        && (source != *cluster || record.members.contains_key(name))
     {
-        return Err(Failure::new(format!("`{name}` has joined cluster `{}` by itself", own.cluster))
-            .hint(format!("`rmachine rm {name}` removes it from there")));
+        let failure = if machine.can_be_provisioned() {
+            Failure::new(format!("machine `{name}` is a member of cluster `{source}` already"))
+        } else {
+            Failure::new(format!("`{name}` has joined cluster `{source}` by itself"))
+        };
+        return Err(failure.hint(format!("`rmachine rm {name}` removes it from there")));
     }
-    let on_switch = routing::joins_on_switch(&record, &machine);
-    routing::check(&record, &machine, on_switch)?;
+    let network = Network::for_joining(&record, &machine);
+    routing::check_on(&record, &machine, network)?;
     let is_node = kubernetes::installed(context, cluster)?.is_some();
     if is_node {
         let hint = format!("change it with `rmachine set {name} --memory 2G --disk 20G --restart`");
         kubernetes::setup::check_machine(context, &machine, &hint)?;
     }
     let printer = Printer::new(name);
-    if on_switch {
+    if network.assigns_addresses() {
         return add(context, cluster, &mut machine, None, terms.role, &printer, start);
     }
     // The engine of a machine that joined by itself is reached through fleetd, which a recovery has stopped.
@@ -114,9 +117,7 @@ pub fn finish_for_colleague(
     names: &[MachineName],
 ) -> Result<bool, Failure> {
     let learner = |name: &MachineName| {
-        if !Machine::load(context, name).ok()?.is_created_elsewhere() {
-            return None;
-        }
+        Machine::load(context, name).ok()?.origin()?;
         started_learner(context, &cluster::load(context, cluster).ok()?, name)
     };
     let learners: Vec<&MachineName> = names.iter().filter(|name| learner(name).is_some()).collect();
@@ -207,19 +208,51 @@ fn add(
     let _turn = turn::take(context, cluster, "cluster join")?;
     let _queue = context.store.lock_joins(cluster, QUEUE_TIMEOUT, &|| context.cancel().is_cancelled())?;
     let role = role.or_else(|| roles::former(machine)).unwrap_or(MemberRole::Manager);
+    if has_performed_request(context, cluster, machine, role) {
+        return wait(context, &Plan::of_one(cluster, name, Entry::Join, role), machine, printer);
+    }
     let plan = Plan::of_one(cluster, name, admit(context, cluster, machine, address, role)?, role);
     let attachment =
         if address.is_some() { Attachment::Lan } else { Attachment::Switch(switch::socket(cluster)) };
     become_member(context, machine, &plan, attachment, printer, start).map_err(|failure| {
-        if address.is_some() {
+        // The daemons stop last, because the machine may have made itself a voter, whose removal needs its vote.
+        let withdrawn =
+            machine_control::ssh::shell(machine).and_then(|shell| daemons::withdraw_request(&shell));
+        let deregistered = deregister(context, cluster, name);
+        if address.is_some() || withdrawn.is_ok() {
             daemons::stop(machine);
         }
-        let undone = deregister(context, cluster, name).and_then(|()| detach(context, name));
+        let undone = deregistered.and_then(|()| detach(context, name));
         if let Err(left) = undone.and_then(|it| roster::request_removal(context, cluster, it.record.id)) {
             eprintln!("warning: `{name}` is still a member of cluster `{cluster}`: {}", left.message);
         }
         failure.within(&format!("`{name}` did not join cluster `{cluster}`"))
     })
+}
+
+/// Returns whether the machine has joined in this role by itself, after the command that asked for it was interrupted.
+fn has_performed_request(
+    context: &Context,
+    cluster: &MachineName,
+    machine: &Machine,
+    role: MemberRole,
+) -> bool {
+    let check = || {
+        let record = cluster::find(context, cluster).ok()??;
+        let member = record.members.get(&machine.record.name)?;
+        if member.complete || member.machine != Some(machine.record.id) || !record.is_bootstrapped() {
+            return None;
+        }
+        let kv = Kv::of(context, cluster).ok()?;
+        let id = machine.capabilities().fleet_id;
+        let machines = kv.fleet("/machines").ok()?;
+        let members = kv.fleet("/join/members").ok()?;
+        machines["machines"].as_array()?.iter().find(|it| it["id"] == *id)?;
+        Some(
+            members["members"].as_array()?.iter().find(|it| it["machineID"] == *id)?["role"] == role.as_str(),
+        )
+    };
+    check() == Some(true)
 }
 
 /// Checks that the machine may join, and then adds it to the cluster's record.
@@ -276,19 +309,12 @@ fn become_member(
     let cluster = &plan.name;
     let role = plan.role(&machine.record.name);
     machine.record.host_options.cluster = Some(cluster.clone());
-    if let Some(mut member) = Membership::of(&machine.record) {
-        member.serves_store = role == MemberRole::Manager;
-        machine.record.driver = serde_json::json!(member);
-    }
-    let needs_restart = attach(context, machine, attachment)? || machine.switch().is_some();
+    Membership::update(&mut machine.record, |member| member.serves_store = role == MemberRole::Manager);
+    // A machine gets the address that rmachine has assigned to it only when it boots.
+    let needs_restart =
+        attach(context, machine, attachment)? || Network::of_machine(machine).assigns_addresses();
     firewall::join(context, machine, printer)?;
-    let address = announce(context, plan, machine, printer)?;
-    if plan.entries[&machine.record.name] == Entry::Found {
-        printer.step(&format!("bootstrapping cluster {cluster}"));
-    } else {
-        // The machine may have been removed from this cluster earlier.
-        eventually(context, JOIN_TIMEOUT, || Kv::of(context, cluster)?.readmit_machine(machine.record.id))?;
-    }
+    let recorded = record_machine(context, plan, machine)?;
     if needs_restart {
         if machine.state(READY_LIMIT)? != State::Stopped {
             printer.step("restarting with the cluster's network");
@@ -296,27 +322,22 @@ fn become_member(
         }
         start(context, machine, printer, READY_LIMIT)?;
     }
-    // The backups of a new store must not push out those of an earlier one, and a worker deletes its backups.
-    let continues_backups = role == MemberRole::Manager && plan.entries[&machine.record.name] != Entry::Found;
-    let ca = machine_store::read(&context.store.cluster(cluster).join("ca.pem"))?;
-    let ca = String::from_utf8_lossy(&ca);
-    if let Some(directory) = daemons::set_store_aside(machine, continues_backups.then_some(&ca))? {
-        printer.step(&format!(
-            "its former store is kept in {directory}; delete that when you no longer need it"
-        ));
+    deliver(context, plan, machine, recorded, printer)?;
+    wait(context, plan, machine, printer)?;
+    if plan.entries[&machine.record.name] == Entry::Found {
+        crate::hardening::confine_workers(context, cluster);
     }
-    configure(context, plan, machine, address)?;
-    // List the machine before it runs, or other workstations would take it for one that joined by itself.
-    roster::request(context, machine, roster::Change::Entry)?;
-    roster::sync(context, cluster);
-    daemons::start(machine, role)?;
+    Ok(())
+}
+
+/// Waits until a machine has performed its request.
+fn wait(context: &Context, plan: &Plan, machine: &Machine, printer: &Printer) -> Result<(), Failure> {
+    let role = plan.role(&machine.record.name);
     match role {
         MemberRole::Manager => wait_until_voting(context, plan, machine, printer)?,
         MemberRole::Worker => wait_until_working(context, plan, machine, printer)?,
     }
-    if plan.entries[&machine.record.name] == Entry::Found {
-        crate::hardening::confine_workers(context, cluster);
-    }
+    copy_certificate(context, &plan.name, machine);
     roles::save(machine, role)
 }
 

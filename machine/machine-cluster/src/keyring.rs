@@ -158,7 +158,7 @@ fn present_pem(directory: &Path) -> Result<String, Failure> {
     Ok(format!("{}\n{key}", certificate.trim_end()))
 }
 
-fn parse(pem: &str, source: &Path) -> Result<Authority, Failure> {
+pub(crate) fn parse(pem: &str, source: &Path) -> Result<Authority, Failure> {
     let key = pem.rsplit(CERTIFICATE_END).next().unwrap_or_default();
     Authority::load(pem, key.trim_start())
         .map_err(|error| Failure::because(format!("the CA in {} is unusable", source.display()), &error))

@@ -1,5 +1,5 @@
-//! A cluster's CA, and the certificates that it signs for the workstation and for each member. The `fleet-join` crate
-//! issues the certificates, as it does when a manager admits a machine.
+//! A cluster's CA, and the certificates that the workstation signs with it: its own, and a member's as a repair. The
+//! `fleet-join` crate issues the certificates, as it does when a manager admits a machine.
 
 use std::net::Ipv4Addr;
 use std::path::Path;
@@ -24,8 +24,9 @@ use crate::{authority, cluster, daemons, quorum, roles, roster};
 
 /// The path at which a running machine stores its new key until the key has a certificate.
 const NEXT_KEY: &str = "/var/lib/fleet/next-key.pem";
-/// The file names of a machine's member certificate and of its private key. The key file exists only if the key was
-/// created for a boot config.
+/// The file names of the copy of a machine's member certificate, and of its private key. The copy is empty from the
+/// machine's request to join until the workstation has seen the certificate. The key file exists only if the key was
+/// created for the boot config of an image up to 0.5.0.
 pub const MEMBER: [&str; 2] = ["member.pem", "member-key.pem"];
 
 /// Returns the cluster's CA and the workstation's certificate, and creates them if they are missing. The caller holds
@@ -203,37 +204,7 @@ fn request_from(shell: &Shell, id: Uuid) -> Result<String, Failure> {
     Ok(request)
 }
 
-/// Returns the certificate and key for a boot config. The pair in `dir` is reused if it is still valid for these names;
-/// otherwise a new pair is issued. Fails if the pair in `dir` was issued for another role.
-pub(crate) fn member_pair(
-    dir: &Path,
-    ca: &Pair,
-    (id, role): (Uuid, MemberRole),
-    names: &[String],
-) -> Result<Pair, Failure> {
-    let [cert_path, key_path] = MEMBER.map(|file| dir.join(file));
-    if key_path.exists()
-        && let Some(pair) = read_pair(&cert_path, &key_path)?
-    {
-        // The role cannot be changed, because the machine may already have booted with this certificate.
-        if let Some(former) = role_of(&pair.cert).filter(|former| *former != role) {
-            return Err(Failure::new(format!(
-                "an interrupted create made this machine a {former}, not a {role}"
-            ))
-            .hint("run the command again, which creates it from the start"));
-        }
-        if is_valid(&pair, ca, names, OffsetDateTime::now_utc()) {
-            return Ok(pair);
-        }
-    }
-    let SigningRequest { request, key } =
-        SigningRequest::create(&id.simple().to_string()).map_err(|error| pki(&error))?;
-    let pair = Pair { cert: sign(ca, &request, (id, role), names)?, key };
-    write_pair(&cert_path, &key_path, &pair)?;
-    Ok(pair)
-}
-
-fn sign(
+pub(crate) fn sign(
     ca: &Pair,
     request: &str,
     (id, role): (Uuid, MemberRole),
@@ -244,20 +215,7 @@ fn sign(
         .map_err(|error| pki(&error))
 }
 
-/// Returns the role in a machine's certificate.
-fn role_of(pem: &str) -> Option<MemberRole> {
-    match CertificateRole::of(&CertificateDer::from_pem_slice(pem.as_bytes()).ok()?)? {
-        CertificateRole::Machine { role, .. } => Some(role),
-        CertificateRole::Admin | CertificateRole::ReadOnly => None,
-    }
-}
-
-/// Returns the empty certificate revocation list that a new machine starts with.
-pub(crate) fn no_revocations(ca: &Pair) -> Result<String, Failure> {
-    load(ca)?.revocation_list(&[], 0, OffsetDateTime::now_utc()).map_err(|error| pki(&error))
-}
-
-fn load(ca: &Pair) -> Result<Authority, Failure> {
+pub(crate) fn load(ca: &Pair) -> Result<Authority, Failure> {
     Authority::load(&ca.cert, &ca.key).map_err(|error| pki(&error))
 }
 
@@ -265,11 +223,11 @@ fn plain(pair: &fleet_join::Pair) -> Pair {
     Pair { cert: pair.cert.clone(), key: pair.key.clone() }
 }
 
-fn pki(error: &PkiError) -> Failure {
+pub(crate) fn pki(error: &PkiError) -> Failure {
     Failure::because("could not create a certificate of the cluster", error)
 }
 
-fn is_valid(pair: &Pair, ca: &Pair, names: &[String], now: OffsetDateTime) -> bool {
+pub(crate) fn is_valid(pair: &Pair, ca: &Pair, names: &[String], now: OffsetDateTime) -> bool {
     Certificate::read(&pair.cert, &ca.cert)
         .is_ok_and(|cert| cert.signed_by_authority && !cert.is_old(now) && cert.covers(names))
         && key_matches(&pair.cert, &pair.key)
@@ -281,7 +239,7 @@ fn is_valid(pair: &Pair, ca: &Pair, names: &[String], now: OffsetDateTime) -> bo
 /// A machine that another workstation created gets only a new member certificate, because this workstation reaches its
 /// engine with that certificate, and lacks the engine's settings.
 pub fn renew(context: &Context, machine: &mut Machine, force: bool) -> Result<(), Failure> {
-    if machine.is_created_elsewhere() {
+    if machine.origin().is_some() {
         return renew_member(context, machine);
     }
     certificate::install(context, machine, force)?;

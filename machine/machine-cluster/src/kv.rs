@@ -1,19 +1,23 @@
-//! Sends rmachine's requests to cluster members through etcd's JSON gateway and fleet's API, using the cluster's client
-//! certificate.
+//! The workstation's one client of a cluster's members. [`Kv`] knows where they are and has the credential, and every
+//! request goes through it: to fleet's API (`members`), to one member of the store, or to whichever member serves
+//! (`connection`). A failure's kind tells refused, unreachable and slow apart.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use cluster_core::members::Change;
 pub use cluster_core::members::Member as KvMember;
 use fleet_client::Request;
+use fleet_join::{InviteRequest, InviteTerms, MemberRole};
 use http::Method;
-use kv_client::Tls;
 use kv_client::fetch::fetch;
+use kv_client::{Client, Tls};
 use machine_control::context::Context;
 use machine_control::failure::{Failure, FailureKind, chain};
+use machine_control::progress::Printer;
 use machine_control::{machine, tasks};
 use machine_core::ports::{FLEET_PORT, KV_PORT};
 use machine_types::MachineName;
@@ -23,6 +27,7 @@ use tokio::runtime::Runtime;
 use uuid::Uuid;
 
 use crate::cluster::{endpoint, machines};
+use crate::connection::{self, ConnectError, Connection};
 use crate::keys;
 use crate::members::{self, RequestError};
 
@@ -33,6 +38,11 @@ pub(crate) const READ_TIMEOUT: Duration = Duration::from_secs(4);
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(20);
 /// How long a refusal is repeated. A new user or role takes a moment to reach every member.
 const REFUSAL_GRACE: Duration = Duration::from_secs(15);
+/// The timeout of a call that only one member can answer.
+const MEMBER_TIMEOUT: Duration = Duration::from_secs(20);
+/// The pause between questions about a drain. It is not shorter because each makes the server read the whole cluster's
+/// state, while the server's machine is busy starting tasks.
+const DRAIN_INTERVAL: Duration = Duration::from_secs(1);
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 const LONGEST_RETRY_DELAY: Duration = Duration::from_secs(2);
 
@@ -40,12 +50,13 @@ const LONGEST_RETRY_DELAY: Duration = Duration::from_secs(2);
 const LEARNER_REFUSAL: &str = kv_api::ErrorKind::NotSupportedForLearner.text();
 
 /// A client for the members of one cluster.
+#[derive(Clone)]
 pub struct Kv {
     name: MachineName,
     /// The cluster's directory, which has the client certificate.
     pub(crate) directory: PathBuf,
     tls: Tls,
-    runtime: Runtime,
+    runtime: Arc<Runtime>,
     /// The name, the kv endpoint and the fleetd endpoint of each machine.
     machines: Vec<(MachineName, Option<String>, Option<String>)>,
 }
@@ -81,21 +92,68 @@ impl KvStatus {
 impl Kv {
     /// Creates a client for all stored machines of a cluster.
     pub fn of(context: &Context, name: &MachineName) -> Result<Self, Failure> {
+        let kv = Self::without_renewal(context, name)?;
+        crate::users::renew(&kv.directory, &kv);
+        Ok(kv)
+    }
+
+    /// Creates a client as [`Kv::of`] does, but sends no request, not even if the user's certificate is due.
+    pub(crate) fn without_renewal(context: &Context, name: &MachineName) -> Result<Self, Failure> {
         let mut found = machines(context, name)?;
         found.retain(|machine| !machine_control::address::is_displaced(machine));
         let at = |machine: &machine::Machine| {
             (machine.record.name.clone(), endpoint(machine, KV_PORT), endpoint(machine, FLEET_PORT))
         };
         let dir = context.store.cluster(name);
-        let kv = Self {
+        Ok(Self {
             name: name.clone(),
             directory: dir.clone(),
             tls: tls(&dir)?,
-            runtime: tasks::runtime()?,
+            runtime: Arc::new(tasks::runtime()?),
             machines: found.iter().map(at).collect(),
-        };
-        crate::users::renew(&dir, &kv);
-        Ok(kv)
+        })
+    }
+
+    /// Returns the same client with another credential.
+    pub(crate) fn with_tls(self, tls: Tls) -> Self {
+        Self { tls, ..self }
+    }
+
+    /// Returns a client of only the manager at `host`, which need not have a record.
+    pub(crate) fn only_at(self, host: &str) -> Self {
+        let [store, fleet] = [KV_PORT, FLEET_PORT].map(|port| Some(format!("{host}:{port}")));
+        Self { machines: vec![(self.name.clone(), store, fleet)], ..self }
+    }
+
+    /// Connects to the first member of the store that serves. `limit` is the timeout for that and for each later call.
+    pub(crate) fn connect(&self, limit: Duration) -> Result<Connection, ConnectError> {
+        let endpoints: Vec<&str> = self.endpoints().map(|(_, at)| at).collect();
+        Connection::to(&endpoints, &self.tls, Arc::clone(&self.runtime), limit)
+    }
+
+    /// Calls the member of the store on `machine`, whether or not that member has a leader.
+    pub fn call_member<T>(
+        context: &Context,
+        cluster: &MachineName,
+        machine: &machine::Machine,
+        work: impl AsyncFnOnce(&Client) -> anyhow::Result<T>,
+    ) -> Result<T, Failure> {
+        let name = &machine.record.name;
+        let kv = Self::without_renewal(context, cluster)?;
+        let at = endpoint(machine, KV_PORT)
+            .ok_or_else(|| Failure::new(format!("machine `{name}` has no kv that is reached")))?;
+        kv.call_member_at(&at, work)
+            .map_err(|error| Failure::new(format!("the kv of `{name}` failed: {error:#}")))
+    }
+
+    pub(crate) fn call_member_at<T>(
+        &self,
+        endpoint: &str,
+        work: impl AsyncFnOnce(&Client) -> anyhow::Result<T>,
+    ) -> anyhow::Result<T> {
+        self.runtime.block_on(async {
+            work(&connection::client_at(endpoint, self.tls.clone(), MEMBER_TIMEOUT)?).await
+        })
     }
 
     /// Sends later requests only to the machines for which `keep` holds.
@@ -373,14 +431,23 @@ impl Kv {
 
     /// Creates a single-use token that lets the machine `id` join as a worker under the given `names`.
     pub fn invite(&self, id: Uuid, names: &[String], good_for: Duration) -> Result<String, Failure> {
-        let request = json!({
-            "machineID": id.simple().to_string(),
-            "role": "worker",
-            "names": names,
-            "validSeconds": good_for.as_secs(),
-        });
+        let request = InviteRequest {
+            machine_id: id.simple().to_string(),
+            role: MemberRole::Worker,
+            names: names.to_vec(),
+            valid_seconds: good_for.as_secs().try_into().unwrap_or(u32::MAX),
+        };
+        self.invite_on(&request, &InviteTerms::default())
+    }
+
+    /// Stores an invitation, and returns its token.
+    pub(crate) fn invite_on(&self, request: &InviteRequest, terms: &InviteTerms) -> Result<String, Failure> {
+        let mut body = json!(request);
+        if let (Some(body), Value::Object(terms)) = (body.as_object_mut(), json!(terms)) {
+            body.extend(terms);
+        }
         let answer =
-            self.call_fleet(Request::new(Method::POST, "/join/invitations").with_body(request.to_string()))?;
+            self.call_fleet(Request::new(Method::POST, "/join/invitations").with_body(body.to_string()))?;
         let token = answer["token"].as_str().map(str::to_owned);
         token.ok_or_else(|| Failure::new("the fleet gave no invitation"))
     }
@@ -469,6 +536,28 @@ pub fn retry<T>(limit: Duration, mut attempt: impl FnMut() -> Result<T, Failure>
         // time for the work that we are waiting for.
         std::thread::sleep(began.elapsed().clamp(RETRY_DELAY, LONGEST_RETRY_DELAY));
     }
+}
+
+/// Repeats a question about a drain until it succeeds or `limit` has passed. Shows the user what it waits for whenever
+/// that changes, unless the failure has no message.
+pub(crate) fn wait<T>(
+    context: &Context,
+    printer: &Printer,
+    limit: Duration,
+    mut ask: impl FnMut() -> Result<T, Failure>,
+) -> Result<T, Failure> {
+    let mut shown = String::new();
+    eventually(context, limit, || {
+        if !shown.is_empty() {
+            std::thread::sleep(DRAIN_INTERVAL);
+        }
+        ask().inspect_err(|failure| {
+            if failure.message != shown && !failure.message.is_empty() {
+                shown.clone_from(&failure.message);
+                printer.step(&format!("waiting: {shown}"));
+            }
+        })
+    })
 }
 
 /// Decides for how long a request is repeated.

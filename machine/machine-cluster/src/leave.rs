@@ -14,7 +14,7 @@ use machine_types::{MachineName, State};
 use crate::keys::MEMBER;
 use crate::membership::plan_departures;
 use crate::roster::records;
-use crate::{cluster, daemons, firewall, join, joined, kubernetes, roles, roster};
+use crate::{cluster, daemons, firewall, join, kubernetes, roles, roster};
 
 const STATE_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -65,7 +65,7 @@ pub fn take_out(
         let cluster = cluster.or(machine.record.host_options.cluster.clone());
         clusters
             .push((name, cluster.ok_or_else(|| Failure::new(format!("machine `{name}` is in no cluster")))?));
-        if joined::membership_of(context, name).is_some_and(|member| member.origin.is_none()) {
+        if !machine.capabilities().can_be_provisioned {
             return Err(Failure::new(format!(
                 "`{name}` joined by itself, and is reached only as a member of its cluster"
             ))
@@ -74,11 +74,11 @@ pub fn take_out(
     }
     let departures = plan_departures(context, cluster::all(context)?, machines, answer)?;
     prepare()?;
-    departures.iter().try_for_each(|it| it.drain(context, answer == Answer::Yes))?;
     for departure in departures {
         for name in departure.machines() {
             roles::remember(context, departure.cluster(), &Machine::load(context, name)?)?;
         }
+        departure.begin(context, answer == Answer::Yes)?;
         for name in departure.machines() {
             let _lock = context.lock(name)?;
             departure.depart(context, name)?;
@@ -131,6 +131,6 @@ pub(crate) fn remove_file(path: PathBuf) -> Result<(), Failure> {
 /// Drains a machine, and waits until its units and tasks have moved to other machines. Does nothing if no other machine
 /// has finished joining the cluster.
 pub fn drain(context: &Context, cluster: &MachineName, name: &MachineName) -> Result<(), Failure> {
-    let drained = crate::drain::drain(context, cluster, std::slice::from_ref(name), false)?;
+    let drained = crate::older_images::drain::drain(context, cluster, std::slice::from_ref(name), false)?;
     drained.problems.into_iter().next().map_or(Ok(()), |problem| Err(Failure::new(problem)))
 }

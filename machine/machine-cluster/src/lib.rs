@@ -3,16 +3,17 @@
 //!
 //! | subject | modules |
 //! | --- | --- |
-//! | the record, and a client of the members | [`cluster`], [`kv`], `members` |
+//! | the record, and the client of the members | [`cluster`], [`kv`] |
 //! | adding machines | [`plan`], [`member`], [`join`], [`joined`], [`discovery`] |
-//! | removing machines | [`membership`], [`leave`] |
-//! | taking a machine out of service | [`restart_lock`], `drain`, [`upgrades`] |
+//! | removing machines | [`membership`], [`removals`], [`leave`] |
+//! | taking a machine out of service | [`restart_lock`], [`upgrades`] |
 //! | several workstations | [`roster`], [`turn`], [`unfinished`] |
 //! | state | [`quorum`], [`health`], [`liveness`], [`roles`] |
 //! | certificates | [`keys`], [`authority`], [`applications`], [`hardening`], [`rotation`] |
 //! | network | [`switch`], [`routing`], [`firewall`], [`ports`], [`addresses`], [`moved`] |
 //! | disasters | [`backup`], [`backups`], [`restore`], [`recover`], [`detached`] |
 //! | who has access | [`users`] |
+//! | what machines with release 0.5.0 or older cannot do by themselves | `older_images` |
 //! | Kubernetes on a cluster | [`kubernetes`] |
 //!
 //! This crate is part of the program `rmachine`: it reports to the user on stderr, and starts that program's hidden
@@ -29,7 +30,6 @@ mod connection;
 pub mod daemons;
 pub mod detached;
 pub mod discovery;
-mod drain;
 pub mod firewall;
 pub mod hardening;
 pub mod health;
@@ -46,11 +46,13 @@ pub mod member;
 mod members;
 pub mod membership;
 pub mod moved;
+mod older_images;
 mod pages;
 pub mod plan;
 pub mod ports;
 pub mod quorum;
 pub mod recover;
+pub mod removals;
 mod replacement;
 pub mod restart_lock;
 pub mod restore;

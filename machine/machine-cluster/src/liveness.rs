@@ -11,7 +11,7 @@ use machine_core::cluster::Cluster;
 use machine_core::ports::KV_PORT;
 use machine_types::{MachineName, State};
 
-use crate::{cluster, joined};
+use crate::cluster;
 
 const STATE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The connect timeout, which allows for one lost SYN. It can be this short because the kernel accepts a connection
@@ -33,7 +33,7 @@ pub struct Liveness {
 pub fn probe(context: &Context, cluster: &Cluster) -> BTreeMap<MachineName, Liveness> {
     let probe_one = &|name: &MachineName| {
         let machine = Machine::load(context, name).ok()?;
-        if joined::membership_of(context, name).is_some() {
+        if machine.driver.has_own_engine() {
             // The driver of a joined machine has its own short connection timeout, so no separate probe is needed.
             let state = machine.state(STATE_TIMEOUT).ok();
             return Some((

@@ -1,37 +1,37 @@
-//! Adds a machine to its cluster according to the plan: announces it to the other members, waits until it votes, and
-//! waits until the fleet lists it.
-//!
-//! This module gives every machine the config for its final role. A machine on a switch has its address before it boots
-//! and reads the config from its firmware, so the user's units see the cluster from their first start. Other machines
-//! receive the config over ssh and generate their own key, so no cluster data is put in a provider's user data or
-//! crosses the LAN unencrypted.
+//! The workstation's part in a join. It records the machine, invites it, delivers its request ([`swarm_node::joining`])
+//! in the boot config or over ssh, and waits until the machine has performed that request.
 
+use std::io::Read as _;
 use std::net::Ipv4Addr;
 use std::time::Duration;
 
-use cluster_core::members;
-use cluster_core::settings::HEARTBEAT_MS;
-use fleet_join::MemberRole;
+use base64::prelude::{BASE64_STANDARD, Engine as _};
+use cluster_core::joining::IMAGE_FEATURE;
+use cluster_core::{Role, members};
+use fleet_join::{InviteRequest, InviteTerms, JoinToken, MemberRole, Secret, canonical_pem, digest_of};
 use machine_control::context::Context;
 use machine_control::failure::Failure;
 use machine_control::ignition::MEMBER_CONFIG;
 use machine_control::machine::Machine;
 use machine_control::progress::Printer;
-use machine_control::ssh;
-use machine_core::cluster::{
-    Authority, Bootstrap, Entry, Part, Proof, config, remove_private_keys, slow_config,
-};
+use machine_control::{engine, ssh};
+use machine_core::cluster::{Entry, add_join_unit, remove_private_keys, request_config};
 use machine_core::driver::Observer;
 use machine_core::files;
-use machine_pki::Pair;
+use machine_core::ports::FLEET_PORT;
+use machine_store::{Image, write_unsynced};
 use machine_types::MachineName;
 use serde_json::Value;
+use swarm_node::joining::{Founders, Request, Way};
+use time::OffsetDateTime;
+use uuid::Uuid;
 
-use crate::kv::{Kv, eventually};
+use crate::kv::{Kv, READ_TIMEOUT, eventually};
+use crate::leave::remove_file;
 use crate::liveness::{absence, is_there};
 use crate::plan::Plan;
-use crate::roster::Change;
-use crate::{cluster, daemons, health, keys};
+use crate::roster::{self, Change};
+use crate::{cluster, daemons, health, keys, older_images, roles};
 
 /// The kv heartbeat interval for machines that compete for CPUs. With the normal interval, a slow member could miss the
 /// election timeout and be considered lost.
@@ -45,18 +45,69 @@ pub(crate) const JOIN_TIMEOUT: Duration = Duration::from_secs(180);
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(30);
 /// The timeout for querying whether another machine of the cluster runs.
 const STATE_TIMEOUT: Duration = Duration::from_secs(3);
+/// The lifetime of an invitation. It allows for a workstation that goes to sleep together with a booting machine.
+const INVITATION_SECONDS: u32 = 86_400;
+/// The lifetime of a member's first certificate. It is long, because a local cluster may be off for months.
+const CERTIFICATE_DAYS: u16 = 1080;
+/// The file in a machine's directory that has the token in its boot config, until the machine has joined.
+const INVITATION: &str = "invitation";
 
-/// Announces a machine to the other members before it boots, and writes the cluster's part of the machine's boot
-/// config.
+/// Records a machine before it boots, and writes the part of its boot config that delivers its request.
 pub fn register(context: &Context, plan: &Plan, machine: &Machine, printer: &Printer) -> Result<(), Failure> {
-    let address = announce(context, plan, machine, printer)?;
-    let ca = keys::authority_pair(context, &plan.name)?;
-    let holder = (machine.record.id, plan.role(&machine.record.name));
-    let pair = keys::member_pair(&machine.place.dir, &ca, holder, &keys::member_names(machine, address))?;
-    crate::roles::save(machine, plan.role(&machine.record.name))?;
-    let part = member_config(context, plan, machine, &ca, &pair)?;
-    let path = machine.place.dir.join(MEMBER_CONFIG);
-    Ok(machine_store::write_unsynced(&path, part.to_string().as_bytes(), 0o600)?)
+    let name = &machine.record.name;
+    let role = plan.role(name);
+    // The machine may already have booted with the request of an interrupted command.
+    if let Some(former) = roles::former(machine).filter(|former| *former != role) {
+        return Err(Failure::new(format!(
+            "an interrupted create made this machine a {former}, not a {role}"
+        ))
+        .hint("run the command again, which creates it from the start"));
+    }
+    let (address, former) = record_machine(context, plan, machine)?;
+    // A worker may boot together with the first managers, before there is a store to register in.
+    let has_store =
+        plan.entries[name] != Entry::Found && cluster::load(context, &plan.name)?.is_bootstrapped();
+    if has_store {
+        printer.step(&format!("joining cluster {}", plan.name));
+        if former != Some(machine.record.id) {
+            remove_former_member(context, &plan.name, machine, address, former)?;
+        }
+    }
+    let request = request(context, plan, machine, address)?;
+    let image = machine.driver.image().map(|id| Image::find(&context.store, &id)).transpose()?;
+    let performs_request = image.as_ref().is_some_and(performs_requests)
+        && (!has_store || invite(context, &plan.name, machine, &request)?);
+    let part = if performs_request {
+        mark_as_sent(machine)?;
+        let role = if role == MemberRole::Manager { Role::Manager } else { Role::Worker };
+        request_config(&request.to_json(), role, &request.variables())
+    } else {
+        remove_file(machine.place.dir.join(INVITATION))?;
+        older_images::joining::boot_config(context, plan, machine, &request)?
+    };
+    roles::save(machine, role)?;
+    Ok(write_unsynced(&machine.place.dir.join(MEMBER_CONFIG), part.to_string().as_bytes(), 0o600)?)
+}
+
+/// Returns whether a machine that boots this image can perform a request to join.
+pub fn performs_requests(image: &Image) -> bool {
+    image.manifest.features.iter().any(|feature| feature == IMAGE_FEATURE)
+}
+
+/// Returns the cluster's part of the config of a worker that boots from the network, whose engine waits for the
+/// certificate. `performs_request` says whether the worker's image [can](performs_requests) take the request itself.
+pub fn network_boot_config(
+    context: &Context,
+    cluster: &MachineName,
+    request: &Request,
+    performs_request: bool,
+) -> Result<Value, Failure> {
+    if !performs_request {
+        return older_images::joining::network_boot_config(context, cluster, request);
+    }
+    let mut part = request_config(&request.to_json(), Role::Worker, &request.variables());
+    add_join_unit(&mut part);
+    Ok(part)
 }
 
 /// Removes the cluster's private keys from the boot config of a fully created machine, which now has them on its disk.
@@ -65,6 +116,7 @@ pub fn remove_keys_from_boot_config(machine: &Machine) -> Result<(), Failure> {
     if !machine.record.is_complete() || !machine.place.dir.join(MEMBER_CONFIG).exists() {
         return Ok(());
     }
+    remove_file(machine.place.dir.join(INVITATION))?;
     for file in [MEMBER_CONFIG, files::CONFIG] {
         let path = machine.place.dir.join(file);
         if !machine_store::is_there(&path)? {
@@ -79,121 +131,178 @@ pub fn remove_keys_from_boot_config(machine: &Machine) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Gives a running machine the certificate and the settings of its role. The machine must already have been
-/// [announced](announce) at `address`.
-pub(crate) fn configure(
+/// Delivers its request to a running machine, over ssh. [`record_machine`] has returned `address` and `former`.
+pub(crate) fn deliver(
     context: &Context,
     plan: &Plan,
     machine: &Machine,
-    address: Ipv4Addr,
+    (address, former): (Ipv4Addr, Option<Uuid>),
+    printer: &Printer,
 ) -> Result<(), Failure> {
-    let role = plan.role(&machine.record.name);
+    let cluster = &plan.name;
     let shell = ssh::shell(machine)?;
     daemons::install_units(machine, &shell)?;
-    let ca = keys::authority_pair(context, &plan.name)?;
-    let cert = keys::certify(machine, &shell, &ca, role, address)?;
-    let mut part = member_config(context, plan, machine, &ca, &Pair { cert, key: String::new() })?;
-    remove_private_keys(&mut part);
-    machine_provision::write_member_files(&shell, part.to_string().as_bytes())?;
-    match role {
-        MemberRole::Manager => shell.write("/var/lib/fleet/tls/ca-key.pem", 0o600, ca.key.as_bytes())?,
-        MemberRole::Worker => {
-            // The machine may still have these files if it was once a manager and was unreachable when it left.
-            shell.root("rm -f /var/lib/fleet/tls/ca-key.pem /etc/kv.env")?;
-        }
+    // An earlier request must not add the member again that is removed next.
+    let mut performs_request = daemons::withdraw_request(&shell)?;
+    remove_file(machine.place.dir.join(INVITATION))?;
+    let request = request(context, plan, machine, address)?;
+    if plan.entries[&machine.record.name] == Entry::Found {
+        printer.step(&format!("bootstrapping cluster {cluster}"));
+    } else {
+        printer.step(&format!("joining cluster {cluster}"));
+        remove_former_member(context, cluster, machine, address, former)?;
+        // The machine may have been removed from this cluster earlier.
+        eventually(context, JOIN_TIMEOUT, || Kv::of(context, cluster)?.readmit_machine(machine.record.id))?;
+        performs_request = performs_request && invite(context, cluster, machine, &request)?;
     }
-    Ok(())
+    // List the machine before it runs, or other workstations would take it for one that joined by itself.
+    mark_as_sent(machine)?;
+    roster::request(context, machine, Change::Entry)?;
+    roster::sync(context, cluster);
+    let former_store = if performs_request {
+        daemons::deliver_request(&shell, &request)?
+    } else {
+        older_images::joining::perform(context, plan, machine, &request)?
+    };
+    if let Some(directory) = former_store {
+        printer.step(&format!(
+            "its former store is kept in {directory}; delete that when you no longer need it"
+        ));
+    }
+    remove_file(machine.place.dir.join(INVITATION))
 }
 
-/// Registers a machine in the record and the store, replacing any earlier membership, and returns its address.
-pub(crate) fn announce(
+/// Notes a machine's id in the cluster's record. Returns the machine's address, and the id that its name had before.
+pub(crate) fn record_machine(
     context: &Context,
     plan: &Plan,
     machine: &Machine,
-    printer: &Printer,
-) -> Result<Ipv4Addr, Failure> {
+) -> Result<(Ipv4Addr, Option<Uuid>), Failure> {
     let name = &machine.record.name;
-    let entry = plan.entries[name];
-    let (address, former, has_store) = {
-        let _lock = cluster::lock(context, &plan.name)?;
-        let mut cluster = cluster::load(context, &plan.name)?;
-        let member = cluster.members.get_mut(name).ok_or_else(|| vanished(name, &plan.name))?;
-        let former = member.machine.replace(machine.record.id).filter(|id| *id != machine.record.id);
-        let address = member.address;
-        cluster::save(context, &cluster)?;
-        (address, former, cluster.is_bootstrapped())
-    };
-    let role = plan.role(name);
-    // A worker may boot together with the first managers, before there is a store to register in.
-    if entry != Entry::Found && (has_store || role == MemberRole::Manager) {
-        printer.step(&format!("joining cluster {}", plan.name));
-        replace_store_member(context, &plan.name, name, address, role)?;
-        // Remove the machine's former id from the fleet, which invalidates the certificates on its old disk.
-        if let Some(former) = former {
-            eventually(context, JOIN_TIMEOUT, || Kv::of(context, &plan.name)?.remove_machine(former))?;
-        }
-    }
-    Ok(address)
+    let _lock = cluster::lock(context, &plan.name)?;
+    let mut cluster = cluster::load(context, &plan.name)?;
+    let member = cluster.members.get_mut(name).ok_or_else(|| vanished(name, &plan.name))?;
+    let recorded = (member.address, member.machine.replace(machine.record.id));
+    cluster::save(context, &cluster).map(|()| recorded)
 }
 
-/// Returns the cluster's part of a machine's Ignition config.
-fn member_config(
-    context: &Context,
-    plan: &Plan,
-    machine: &Machine,
-    ca: &Pair,
-    pair: &Pair,
-) -> Result<Value, Failure> {
-    let name = &machine.record.name;
-    let cluster = cluster::load(context, &plan.name)?;
-    let address = cluster.members.get(name).ok_or_else(|| vanished(name, &plan.name))?.address;
-    let is_manager = plan.role(name) == MemberRole::Manager;
-    let others: Vec<(String, Ipv4Addr)> =
-        cluster.others(name).map(|(name, member)| (name.to_string(), member.address)).collect();
-    let bootstrap = match (plan.entries[name], &plan.service) {
-        (Entry::Found, Some(url)) => Bootstrap::Discovery(url.clone()),
-        (Entry::Found, None) => Bootstrap::Founders(cluster.initial_members(&plan.listed)),
-        _ => Bootstrap::Existing(others),
-    };
-    let addresses: Vec<Ipv4Addr> = cluster
-        .members
-        .iter()
-        .filter(|(other, member)| *other != name && !member.worker && plan.role(other) == MemberRole::Manager)
-        .map(|(_, member)| member.address)
-        .collect();
-    let revoked = keys::no_revocations(ca)?;
-    let render = if plan.is_overloaded { slow_config } else { config };
-    Ok(render(&Part {
-        name,
-        address,
-        bootstrap: is_manager.then_some(&bootstrap),
-        token: &cluster.token,
-        heartbeat_ms: if plan.is_crowded || plan.is_overloaded { CROWDED_HEARTBEAT_MS } else { HEARTBEAT_MS },
-        metadata: &machine.record.host_options.engine_options.labels,
-        others: &addresses,
-        ca: &ca.cert,
-        proof: Proof::Made { cert: &pair.cert, key: &pair.key },
-        authority: is_manager.then_some(Authority { key: &ca.key, revoked: &revoked }),
-    }))
-}
-
-/// Removes the machine's former member from the store. If the machine is to be a manager, also adds a new member for
-/// it. etcd allows one learner at a time, so this waits for other machines that are joining.
-fn replace_store_member(
+/// Removes the member of the store that has the machine's name or address. Also removes the `former` id of that name
+/// from the fleet, which invalidates the certificates on the old disk.
+fn remove_former_member(
     context: &Context,
     cluster: &MachineName,
-    name: &MachineName,
+    machine: &Machine,
     address: Ipv4Addr,
-    role: MemberRole,
+    former: Option<Uuid>,
 ) -> Result<(), Failure> {
+    let name = &machine.record.name;
     let url = format!("https://{address}:2380");
     eventually(context, JOIN_TIMEOUT, || {
-        Kv::of(context, cluster)?.change_members(|all| match role {
-            MemberRole::Manager => members::add_machine(all, name.as_str(), &url),
-            MemberRole::Worker => members::remove_machine(all, name.as_str(), &url),
-        })
+        let kv = Kv::of(context, cluster)?;
+        kv.change_members(|all| members::remove_machine(all, name.as_str(), &url))?;
+        former.filter(|id| *id != machine.record.id).map_or(Ok(()), |id| kv.remove_machine(id))
     })
     .map_err(|failure| failure.within(&format!("cluster `{cluster}` does not take in `{name}`")))
+}
+
+fn request(context: &Context, plan: &Plan, machine: &Machine, address: Ipv4Addr) -> Result<Request, Failure> {
+    let name = &machine.record.name;
+    let cluster = cluster::load(context, &plan.name)?;
+    let way = if plan.entries[name] == Entry::Found {
+        let ca = keys::authority_pair(context, &plan.name)?;
+        let listed = || Founders::Listed(cluster.initial_members(&plan.listed));
+        Way::Found {
+            authority: [ca.cert, ca.key],
+            names: keys::member_names(machine, address),
+            now: OffsetDateTime::now_utc().unix_timestamp(),
+            certificate_days: CERTIFICATE_DAYS,
+            store_token: cluster.token.clone(),
+            founders: plan.service.clone().map_or_else(listed, Founders::Discovery),
+        }
+    } else {
+        Way::Join { token: token(context, &plan.name, machine)?, role: plan.role(name) }
+    };
+    let mut request = Request::new(machine.record.id.simple().to_string(), name.to_string(), address, way);
+    let mut managers = Vec::from_iter(&cluster.members);
+    managers.retain(|(other, it)| *other != name && !it.worker && plan.role(other) == MemberRole::Manager);
+    // A manager that is still joining cannot admit others.
+    if plan.entries[name] != Entry::Found && cluster.is_bootstrapped() {
+        managers.retain(|(_, it)| it.complete || it.founder);
+    }
+    request.managers = managers.into_iter().map(|(_, member)| member.address).collect();
+    let labels = machine.record.host_options.engine_options.labels.iter();
+    request.metadata = labels.filter(|pair| pair.contains('=')).cloned().collect();
+    request.is_slow = plan.is_overloaded;
+    if plan.is_crowded || plan.is_overloaded {
+        request.heartbeat_ms = CROWDED_HEARTBEAT_MS;
+    }
+    Ok(request)
+}
+
+/// Returns the token of a machine's invitation. The workstation chooses it, because the cluster may not serve yet. A
+/// repeated `create` uses the same token, because the machine may have booted with it.
+fn token(context: &Context, cluster: &MachineName, machine: &Machine) -> Result<String, Failure> {
+    let file = machine.place.dir.join(INVITATION);
+    if let Some(token) = std::fs::read_to_string(&file).ok().filter(|text| text.parse::<JoinToken>().is_ok())
+    {
+        return Ok(token);
+    }
+    let ca = machine_store::read(&context.store.cluster(cluster).join("ca.pem"))?;
+    let ca = canonical_pem(&String::from_utf8_lossy(&ca)).map_err(|error| keys::pki(&error))?;
+    let mut secret = [0; 16];
+    std::fs::File::open("/dev/urandom")
+        .and_then(|mut source| source.read_exact(&mut secret))
+        .map_err(|error| Failure::because("could not read random bytes", &error))?;
+    let token = JoinToken { authority: digest_of(&ca), secret: Secret(secret) }.to_string();
+    write_unsynced(&file, token.as_bytes(), 0o600)?;
+    Ok(token)
+}
+
+/// Makes the managers accept the token in a request, once and for this machine. Returns false if they are too old.
+fn invite(
+    context: &Context,
+    cluster: &MachineName,
+    machine: &Machine,
+    request: &Request,
+) -> Result<bool, Failure> {
+    let Way::Join { token, role } = &request.way else { return Ok(true) };
+    let invitation = InviteRequest {
+        machine_id: request.id.clone(),
+        role: *role,
+        names: keys::member_names(machine, request.address),
+        valid_seconds: INVITATION_SECONDS,
+    };
+    let mut terms = InviteTerms::default();
+    terms.token = Some(token.clone());
+    terms.certificate_days = Some(CERTIFICATE_DAYS);
+    let accepted =
+        eventually(context, JOIN_TIMEOUT, || Kv::of(context, cluster)?.invite_on(&invitation, &terms));
+    let accepted = accepted
+        .map_err(|it| it.within(&format!("cluster `{cluster}` does not take in `{}`", request.name)))?;
+    tracing::debug!(target: "step", "machine invited");
+    Ok(accepted == *token)
+}
+
+/// Notes that the machine may have the cluster's keys from now on.
+fn mark_as_sent(machine: &Machine) -> Result<(), Failure> {
+    Ok(write_unsynced(&machine.place.dir.join(keys::MEMBER[0]), b"", 0o644)?)
+}
+
+/// Copies the certificate that a machine has obtained, so that `status` knows its end while the machine is off.
+pub(crate) fn copy_certificate(context: &Context, cluster: &MachineName, machine: &Machine) {
+    let copy = || {
+        let at = cluster::endpoint(machine, FLEET_PORT)?;
+        let der = engine::server_certificate(&at, &context.store.cluster(cluster), READ_TIMEOUT)?;
+        let pem = format!(
+            "-----BEGIN CERTIFICATE-----\n{}\n-----END CERTIFICATE-----\n",
+            BASE64_STANDARD.encode(der)
+        );
+        write_unsynced(&machine.place.dir.join(keys::MEMBER[0]), canonical_pem(&pem).ok()?.as_bytes(), 0o644)
+            .ok()
+    };
+    if copy().is_none() {
+        tracing::debug!(machine = %machine.record.name, "its certificate is not copied");
+    }
 }
 
 /// Waits until a machine's kv serves and votes.
@@ -258,6 +367,8 @@ pub fn wait_until_working(
 ) -> Result<(), Failure> {
     let name = &machine.record.name;
     let id = machine.record.id.simple().to_string();
+    // A worker that has booted together with the first managers is still waiting for its invitation.
+    let mut is_invited = !plan.is_bootstrap || !machine.place.dir.join(INVITATION).exists();
     let seen = eventually(context, JOIN_TIMEOUT, || {
         if let Some(failure) = plan.lost_majority() {
             return Ok(Err(failure));
@@ -265,6 +376,11 @@ pub fn wait_until_working(
         let fleet = Kv::of(context, &plan.name)?.fleet("/machines")?;
         if fleet["machines"].as_array().into_iter().flatten().any(|machine| machine["id"] == *id) {
             return Ok(Ok(()));
+        }
+        if !is_invited {
+            let address = record_machine(context, plan, machine)?.0;
+            invite(context, &plan.name, machine, &request(context, plan, machine, address)?)?;
+            is_invited = true;
         }
         Err(Failure::new(format!("the fleet does not see `{name}`")))
     });
@@ -284,7 +400,7 @@ fn mark_complete(context: &Context, plan: &Plan, name: &MachineName) -> Result<(
     cluster::save(context, &cluster)
 }
 
-/// Promotes a learner to a voter as soon as it has caught up.
+/// Waits until a learner votes. The machine promotes its learner itself, but one with an older image does not.
 pub(crate) fn promote(context: &Context, cluster: &MachineName, id: u64) -> Result<(), Failure> {
     eventually(context, JOIN_TIMEOUT, || {
         Kv::of(context, cluster)?.change_members(|all| members::promote(all, id))
@@ -321,6 +437,9 @@ pub fn wait_for_fleet(
         }
         Ok(())
     });
+    for machine in own.iter().filter_map(|(name, _)| Machine::load(context, name).ok()) {
+        copy_certificate(context, cluster, &machine);
+    }
     if let Err(failure) = settled {
         context.cancel().check()?;
         eprintln!("warning: {}", failure.message);

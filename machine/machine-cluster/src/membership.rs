@@ -1,9 +1,11 @@
-//! Removes machines from their clusters: from the store, the fleet and the record, in this order.
+//! Removes machines from their clusters: from the store, the fleet and the record, in this order. The cluster does the
+//! first two by itself ([`removals`]). The workstation does them after a failed join, and if the cluster cannot.
 
-use std::sync::OnceLock;
+use std::sync::{Once, OnceLock};
 use std::time::Duration;
 
 use cluster_core::members;
+use fleet_lock::removal::Leaving;
 use machine_control::confirm::{self, Answer};
 use machine_control::context::Context;
 use machine_control::failure::Failure;
@@ -11,10 +13,10 @@ use machine_control::machine::Machine;
 use machine_core::cluster::Cluster;
 use machine_types::MachineName;
 
-use crate::drain::{self, Drained};
 use crate::kv::{Kv, KvMember, retry};
+use crate::older_images::drain::{self, Drained};
 use crate::quorum::observe;
-use crate::{cluster, daemons, joined, kubernetes, moved};
+use crate::{cluster, daemons, joined, kubernetes, moved, removals};
 
 /// How long a request is retried. A store that has just lost its leader rejects requests for a moment.
 const SETTLE: Duration = Duration::from_secs(15);
@@ -34,25 +36,32 @@ pub(crate) fn deregister(
     // being created, or its creation never finished.
     if others && (record.is_bootstrapped() || !observe(context, &record)?.statuses.is_empty()) {
         let id = joined::fleet_id(context, name, &member);
-        // If a machine joined by itself, its name may belong to another member in the store. Its peer URL is a safe
-        // substitute, because no member has a URL as its name.
-        let store_name = match joined::membership_of(context, name) {
-            None => name.to_string(),
-            Some(own) if own.origin.is_some() => name.to_string(),
-            Some(own) if swarm_node::is_standalone(&own.id) => own.id,
-            Some(_) => member.peer_url(),
-        };
+        let store_name = store_name(context, &record, name);
         retry(SETTLE, || {
             let mut kv = Kv::of(context, cluster)?;
             // Prefer another member. Unlike the departing member, it answers only once the set of voters has changed,
             // and that change may need the departing machine's vote.
             kv.ask_last(name);
-            kv.change_members(|all| removals(&record, name, &store_name, all))?;
-            // Remove the machine from the fleet last, because the other members stop talking to it afterwards.
-            id.as_ref().map_or(Ok(()), |id| kv.remove_member(id))
+            let remove_members = || kv.change_members(|all| removals(&record, name, &store_name, all));
+            remove_members()?;
+            // The other members stop talking to the machine once it has left the fleet.
+            id.as_ref().map_or(Ok(()), |id| kv.remove_member(id))?;
+            // Until then, a machine that was still joining could add its learner.
+            if member.complete { Ok(()) } else { remove_members() }
         })?;
     }
     forget(context, &mut record, name)
+}
+
+/// Returns the name by which a machine's member of the store is found.
+fn store_name(context: &Context, record: &Cluster, name: &MachineName) -> String {
+    match joined::capabilities(context, name).filter(|it| !it.can_be_provisioned) {
+        None => name.to_string(),
+        Some(own) if swarm_node::is_standalone(&own.fleet_id) => own.fleet_id,
+        // A name that rmachine did not choose may belong to another member. The peer URL is a safe substitute, because
+        // no member has a URL as its name.
+        Some(_) => record.members[name].peer_url(),
+    }
 }
 
 /// Returns the store members to remove together with a machine. If the machine's address was reassigned, its member is
@@ -112,6 +121,7 @@ pub struct Departure {
     /// Whether to skip the store, because it has no majority or all its members are leaving.
     silently: bool,
     drained: OnceLock<Drained>,
+    logins: Once,
 }
 
 /// Finds out which clusters these machines leave. Fails if the remaining machines would lose the majority, and asks for
@@ -206,7 +216,7 @@ fn plan(
 
 impl Departure {
     fn new(cluster: MachineName, machines: Vec<MachineName>, silently: bool) -> Self {
-        Self { cluster, machines, silently, drained: OnceLock::new() }
+        Self { cluster, machines, silently, drained: OnceLock::new(), logins: Once::new() }
     }
 
     pub fn cluster(&self) -> &MachineName {
@@ -217,8 +227,39 @@ impl Departure {
         &self.machines
     }
 
-    /// Moves the workloads off the departing machines that run, and warns of those that do not move. If pods remain,
-    /// the machines stay in the cluster, unless `force` is set.
+    /// Has the cluster move the workloads off the departing machines, and take the machines out of its store and its
+    /// fleet. It finishes that even if this command is killed. If pods remain, the machines stay, unless `force` is set.
+    /// Call [`Departure::depart`] for each machine afterwards.
+    pub fn begin(&self, context: &Context, force: bool) -> Result<(), Failure> {
+        self.prepare_logins(context);
+        let record = cluster::load(context, &self.cluster)?;
+        if self.silently
+            || !record.members.iter().any(|(name, it)| it.complete && !self.machines.contains(name))
+        {
+            return Ok(());
+        }
+        let seen = observe(context, &record)?;
+        let leaving = |name: &MachineName| {
+            let changes = removals(&record, name, &store_name(context, &record, name), &seen.members);
+            let members = changes.into_iter().filter_map(|change| match change {
+                members::Change::Remove(id) => Some(id),
+                _ => None,
+            });
+            let id = joined::fleet_id(context, name, &record.members[name])?;
+            Some(Leaving::new(id, name.to_string(), members.collect()))
+        };
+        let machines =
+            self.machines.iter().filter(|name| record.members.contains_key(*name)).filter_map(leaving);
+        let mut managers = Kv::of(context, &self.cluster)?;
+        managers.retain(|name| seen.statuses.contains_key(name));
+        if removals::perform(context, &self.cluster, managers, machines.collect(), force)? {
+            return Ok(());
+        }
+        self.drain(context, force)
+    }
+
+    /// Moves the workloads off the departing machines from this workstation, and warns of those that do not move. If
+    /// pods remain, the machines stay in the cluster, unless `force` is set.
     pub fn drain(&self, context: &Context, force: bool) -> Result<(), Failure> {
         if !self.silently {
             let drained = drain::drain(context, &self.cluster, &self.machines, force)?;
@@ -228,15 +269,9 @@ impl Departure {
         Ok(())
     }
 
-    /// Removes one of the departing machines from the cluster.
+    /// Removes one of the departing machines from the record, and from the cluster if that has not happened yet.
     pub fn depart(&self, context: &Context, name: &MachineName) -> Result<(), Failure> {
-        // A machine that this workstation did not create may keep running, and must not keep the cluster's keys. Set up
-        // the ssh login for that clean-up now, because the login can be verified only while the machine is a member.
-        let member = joined::membership_of(context, name).filter(|it| it.serves_store || it.origin.is_some());
-        let machine = member.as_ref().map(|_| Machine::load(context, name)).transpose()?;
-        if let Some(Err(failure)) = machine.as_ref().map(machine_control::ssh::target) {
-            tracing::debug!(why = failure.message, "no login before the departure");
-        }
+        self.prepare_logins(context);
         if self.silently {
             forget_silently(context, &self.cluster, name)?;
         } else {
@@ -244,10 +279,29 @@ impl Departure {
                 self.drained.get().into_iter().for_each(|drained| drained.undo(context, &self.cluster, name));
             })?;
         }
-        if member.is_some_and(|member| member.serves_store) {
-            machine.iter().for_each(daemons::stop);
+        if let Ok(machine) = Machine::load(context, name)
+            && machine.driver.has_own_engine()
+            && machine.capabilities().may_serve_store
+        {
+            daemons::stop(&machine);
         }
         Ok(())
+    }
+
+    fn prepare_logins(&self, context: &Context) {
+        self.logins.call_once(|| self.machines.iter().for_each(|name| prepare_login(context, name)));
+    }
+}
+
+/// Sets up the ssh login to a machine that this workstation did not create. Such a machine may keep running, and must
+/// not keep the cluster's keys, but the login can be verified only while it is a member.
+fn prepare_login(context: &Context, name: &MachineName) {
+    if let Ok(machine) = Machine::load(context, name)
+        && machine.driver.has_own_engine()
+        && cluster::is_managed(&machine)
+        && let Err(failure) = machine_control::ssh::target(&machine)
+    {
+        tracing::debug!(why = failure.message, "no login before the departure");
     }
 }
 

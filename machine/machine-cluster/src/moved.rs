@@ -15,7 +15,7 @@ use std::time::Duration;
 use machine_control::address::{self, can_move, has_moved};
 use machine_control::context::Context;
 use machine_control::failure::Failure;
-use machine_control::joined::{Membership, provider};
+use machine_control::joined::provider;
 use machine_control::machine::{Machine, locked};
 use machine_control::progress::Printer;
 use machine_control::tasks::each;
@@ -86,7 +86,7 @@ pub fn follow_cluster(context: &Context, name: &MachineName) {
     };
     let followed = each(&names, |name| {
         let machine = Machine::load(context, name)?;
-        if Membership::of(&machine.record).is_some() {
+        if machine.driver.has_own_engine() {
             // Renewing this machine's certificates is left to the workstation that created the machine.
             is_shut_out.fetch_or(drops_packets(&provider::view(machine)?), Ordering::Relaxed);
             return Ok(());

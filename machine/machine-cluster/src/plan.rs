@@ -34,6 +34,8 @@ pub struct Plan {
     pub(crate) is_overloaded: bool,
     /// The locks that keep other commands from treating these machines as abandoned while they have no record yet.
     _announced: Vec<Lock>,
+    /// Whether no member of the store had served when the plan was made.
+    pub(crate) is_bootstrap: bool,
     /// Whether this command creates the cluster.
     is_new: bool,
     /// The number of initial members that must run before any of them can serve, which is a majority of them. It is 0
@@ -53,6 +55,17 @@ impl Plan {
     /// become impossible.
     pub fn note_failure(&self, name: &MachineName) {
         self.failed.lock().unwrap_or_else(PoisonError::into_inner).insert(name.clone());
+    }
+
+    /// Takes a joining manager out of the store before it is deleted after a failure. The machine may have made itself a
+    /// voter by now, and the store may need that vote to remove it.
+    pub fn withdraw_voter(&self, context: &Context, name: &MachineName) {
+        if self.entries[name] != Entry::Found
+            && self.role(name) == MemberRole::Manager
+            && let Err(failure) = deregister(context, &self.name, name)
+        {
+            tracing::debug!(why = failure.message, machine = %name, "it is withdrawn after its removal");
+        }
     }
 
     /// Returns a failure if so many initial members have failed that the remaining ones can never form a majority.
@@ -86,6 +99,7 @@ impl Plan {
             is_crowded: false,
             is_overloaded: false,
             _announced: Vec::new(),
+            is_bootstrap: false,
             is_new: false,
             needed: 0,
             failed: Mutex::default(),
@@ -197,6 +211,7 @@ pub fn decide_with_workers(
         is_crowded: capacity::scarce_cpus(control_planes).is_some(),
         is_overloaded,
         _announced: announced,
+        is_bootstrap: !bootstrapped,
         is_new,
         failed: Mutex::default(),
     })

@@ -10,7 +10,7 @@ use std::time::Duration;
 use machine_control::context::Context;
 use machine_control::engine;
 use machine_control::failure::Failure;
-use machine_control::joined::{Membership, provider};
+use machine_control::joined::provider;
 use machine_control::machine::Machine;
 use machine_core::driver::Protocol;
 use machine_core::firewall::{Ports, Rules, Source, admitting, closing, is_open};
@@ -146,9 +146,10 @@ fn published_by_engines(context: &Context, machines: &[&Machine]) -> Bindings {
             queries.push(scope.spawn(move || {
                 // The engine of another workstation's machine is reached through a relay, which `url` opens.
                 let stored = Machine::load(context, name).ok()?;
-                let url = match Membership::of(&stored.record) {
-                    Some(_) => stored.url().ok()?,
-                    None => stored.driver.engine_url()?,
+                let url = if stored.driver.has_own_engine() {
+                    stored.url().ok()?
+                } else {
+                    stored.driver.engine_url()?
                 };
                 let get = |path| {
                     serde_json::from_slice::<Value>(&engine::get(&url, keys, path, TIMEOUT).ok()?).ok()

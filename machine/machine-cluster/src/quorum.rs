@@ -13,6 +13,7 @@ use machine_core::quorum::{Quorum, Voter};
 use machine_types::MachineName;
 
 use crate::kv::{Kv, KvMember, KvStatus, eventually};
+use crate::routing::Network;
 use crate::{authority, cluster};
 
 /// The time allowed from a machine's start until its kv votes.
@@ -108,7 +109,7 @@ fn is_unobserved(record: &Cluster, member: &KvMember) -> bool {
 pub fn machine_of(record: &Cluster, member: &KvMember) -> Option<MachineName> {
     let mut at_url =
         record.members.iter().filter(|(_, it)| member.is_at(&it.peer_url())).map(|(name, _)| name);
-    if record.is_routed() && at_url.clone().count() != 1 {
+    if !Network::of(record).assigns_addresses() && at_url.clone().count() != 1 {
         // Match by name, because the member's machine has moved or another machine has taken its address.
         let named = record.members.iter().find(|(name, it)| name.as_str() == member.name && !it.worker);
         return named.map(|(name, _)| name).or(at_url.next()).cloned();

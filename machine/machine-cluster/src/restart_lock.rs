@@ -1,5 +1,6 @@
 //! The client of a cluster's restart lock, which lets one machine at a time go out of service, and of its list of
-//! rejected releases. Upgrades and removals take the lock here, and machines take it for their automatic updates.
+//! rejected releases. An upgrade that the workstation performs takes the lock here. Stored operations and the machines'
+//! automatic updates take it in the cluster.
 //!
 //! fleetd's `fleet-lock` grants the lock once it has drained the machine. If a cluster's release lacks these routes,
 //! every request counts as granted.
@@ -12,19 +13,17 @@ use hostos_api::update::{
     STEADY_STATE,
 };
 use http::Method;
-use kv_client::Tls;
 use machine_control::context::Context;
 use machine_control::failure::Failure;
 use machine_control::machine::Machine;
 use machine_control::progress::Printer;
-use machine_control::tasks::runtime;
 use machine_core::ports::FLEET_PORT;
 use serde::Serialize;
 use serde_json::Value;
 
-use crate::drain::wait;
-use crate::members::{self, RequestError};
-use crate::{cluster, joined, kv};
+use crate::kv::{self, Kv, wait};
+use crate::members::RequestError;
+use crate::{cluster, joined};
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long to keep requesting the lock. The server withholds the lock while it waits for units, so this timeout is
@@ -38,9 +37,9 @@ const FLEET_TIMEOUT: Duration = Duration::from_secs(60);
 pub struct RestartLock {
     /// The machine's id in the fleet.
     id: String,
-    cluster: String,
+    kv: Option<Kv>,
+    /// The members' endpoints, in the order in which they are asked.
     endpoints: Vec<String>,
-    tls: Option<Tls>,
 }
 
 impl RestartLock {
@@ -55,15 +54,14 @@ impl RestartLock {
         machines.sort_by_key(|machine| machine.record.name == *name);
         Ok(Self {
             id: id.unwrap_or_else(|| machine.record.id.simple().to_string()),
-            cluster: cluster.to_string(),
+            kv: Some(Kv::without_renewal(context, cluster)?),
             endpoints: endpoints(&machines),
-            tls: Some(kv::tls(&context.store.cluster(cluster))?),
         })
     }
 
     /// Returns whether the lock is a cluster's, and not the default.
     pub fn is_shared(&self) -> bool {
-        self.tls.is_some()
+        self.kv.is_some()
     }
 
     /// Returns the same lock, which sends its requests to `machines` first.
@@ -151,11 +149,10 @@ impl RestartLock {
     }
 
     fn call(&self, method: &Method, path: &str, body: &impl Serialize) -> Result<Value, Failure> {
-        let Some(tls) = &self.tls else { return Ok(Value::Null) };
+        let Some(kv) = &self.kv else { return Ok(Value::Null) };
         let body = serde_json::to_string(body).expect("requests are plain JSON");
         let request = Request::verbatim(method.clone(), &format!("{BASE_PATH}{path}")).with_body(body);
-        let answer = members::call_fleet(&self.cluster, &self.endpoints, tls, request, REQUEST_TIMEOUT);
-        match runtime()?.block_on(answer) {
+        match kv.call_fleet_at(&self.endpoints, request, REQUEST_TIMEOUT) {
             Err(RequestError::Unknown { .. } | RequestError::NoFleet { .. }) => Ok(Value::Null),
             answer => Ok(answer?),
         }

@@ -35,14 +35,40 @@ impl Network {
         if machine.switch().is_some() { Self::Switch } else { Self::Routed }
     }
 
-    /// Fails unless other computers, such as new members or a colleague's workstation, can reach this network.
-    pub fn require_reachable(self, cluster: &MachineName) -> Result<(), Failure> {
-        match self {
-            Self::Routed => Ok(()),
-            Self::Switch => Err(Failure::new(format!(
-                "cluster `{cluster}` is on this workstation's private switch, which no other computer reaches"
-            ))),
+    /// Returns the network on which an existing machine would join a cluster.
+    pub(crate) fn for_joining(cluster: &Cluster, machine: &Machine) -> Self {
+        match machine.local_network() {
+            Some(LocalNetwork::Isolated | LocalNetwork::Switch) => Self::Switch,
+            Some(LocalNetwork::Lan) if !cluster.members.is_empty() => Self::of(cluster),
+            _ => Self::Routed,
         }
+    }
+
+    /// Returns whether rmachine chooses the members' addresses. They are then known before a machine boots, and never
+    /// change.
+    pub fn assigns_addresses(self) -> bool {
+        match self {
+            Self::Switch => true,
+            Self::Routed => false,
+        }
+    }
+
+    /// Returns whether other computers, such as new members or a colleague's workstation, can reach this network.
+    pub fn is_reachable(self) -> bool {
+        match self {
+            Self::Switch => false,
+            Self::Routed => true,
+        }
+    }
+
+    /// Fails unless the network [is reachable](Self::is_reachable).
+    pub fn require_reachable(self, cluster: &MachineName) -> Result<(), Failure> {
+        if self.is_reachable() {
+            return Ok(());
+        }
+        Err(Failure::new(format!(
+            "cluster `{cluster}` is on this workstation's private switch, which no other computer reaches"
+        )))
     }
 }
 
@@ -137,20 +163,16 @@ pub fn address_in(
     }
 }
 
-/// Returns whether an existing machine joins this cluster through its switch.
-pub(crate) fn joins_on_switch(cluster: &Cluster, machine: &Machine) -> bool {
-    match machine.local_network() {
-        None => false,
-        Some(LocalNetwork::Lan) => !cluster.is_routed() && !cluster.members.is_empty(),
-        Some(LocalNetwork::Isolated | LocalNetwork::Switch) => true,
-    }
-}
-
 /// Fails unless the machine and the cluster's members can reach each other.
 pub fn check(cluster: &Cluster, machine: &Machine, on_switch: bool) -> Result<(), Failure> {
+    check_on(cluster, machine, if on_switch { Network::Switch } else { Network::Routed })
+}
+
+/// Fails unless the machine and the cluster's members can reach each other on this network.
+pub fn check_on(cluster: &Cluster, machine: &Machine, network: Network) -> Result<(), Failure> {
     let name = &machine.record.name;
     let driver = machine.kind.info();
-    if on_switch {
+    if network.assigns_addresses() {
         return require_switch(cluster);
     }
     if driver.scope == Scope::Record {
@@ -174,7 +196,7 @@ pub fn check(cluster: &Cluster, machine: &Machine, on_switch: bool) -> Result<()
 }
 
 pub fn require_switch(cluster: &Cluster) -> Result<(), Failure> {
-    if cluster.is_routed() {
+    if !Network::of(cluster).assigns_addresses() {
         let message =
             format!("cluster `{}` has no switch: its members use their own addresses", cluster.name);
         return Err(Failure::new(message).hint(USE_A_BRIDGE));

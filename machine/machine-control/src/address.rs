@@ -10,7 +10,6 @@ use machine_store::Store;
 
 use crate::context::Context;
 use crate::failure::Failure;
-use crate::joined::Membership;
 use crate::machine::Machine;
 
 /// A marker file that exists in a machine's directory while another member answers at its address.
@@ -57,8 +56,7 @@ pub fn can_move(machine: &Machine) -> bool {
 pub fn stored(machine: &Machine) -> Option<Ipv4Addr> {
     let is_stored = machine.kind.bare_metal().is_some()
         || machine.record.driver_name == GenericDriver::NAME
-        || Membership::of(&machine.record)
-            .is_some_and(|it| !it.on_switch && it.host() == it.address.to_string());
+        || machine.capabilities().is_reached_at_cluster_address;
     if !is_stored {
         return None;
     }

@@ -10,7 +10,7 @@ use machine_types::State;
 
 use crate::address;
 use crate::failure::Failure;
-use crate::joined::{Membership, provider};
+use crate::joined::provider;
 use crate::machine::Machine;
 use crate::ssh::output_as_root;
 
@@ -65,7 +65,7 @@ pub fn start_by_hand(machine: &Machine) -> Option<String> {
     if address::stored(machine).is_some() {
         return Some(how_to_start(machine));
     }
-    Membership::of(&machine.record).map(|_| "turn it on".to_owned())
+    machine.capabilities().cached_from.map(|_| "turn it on".to_owned())
 }
 
 /// Returns the failure for a machine that [waits for space](Machine::waits_for_space).

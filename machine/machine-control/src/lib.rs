@@ -7,6 +7,7 @@
 
 pub mod address;
 pub mod background;
+pub mod capabilities;
 pub mod certificate;
 pub mod confirm;
 pub mod context;

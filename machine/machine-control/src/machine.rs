@@ -10,9 +10,10 @@ use scaled_timeout::scaled;
 use uuid::Uuid;
 
 use crate::background::{self, Shield};
+use crate::capabilities::Capabilities;
 use crate::context::Context;
 use crate::failure::{self, Failure};
-use crate::joined::{Membership, Origin};
+use crate::joined::Origin;
 use crate::progress::Printer;
 use crate::{address, diagnosis, drivers};
 
@@ -58,20 +59,20 @@ impl Machine {
         Ok(Self { record, kind, driver, place })
     }
 
-    /// Returns whether another workstation created the machine, which this one knows from its cluster's list.
-    pub fn is_created_elsewhere(&self) -> bool {
-        self.origin().is_some()
+    /// Returns what this workstation can do with the machine.
+    pub fn capabilities(&self) -> Capabilities {
+        Capabilities::of(&self.record)
     }
 
     /// Returns how the machine's creator reaches it, if that is another workstation.
     pub fn origin(&self) -> Option<Origin> {
-        Membership::of(&self.record)?.origin
+        self.capabilities().origin
     }
 
     /// Returns whether rmachine installed the machine's daemons, on this workstation or on another. That is not so for a
     /// machine that joined its cluster by itself, or for an engine that was added without a driver.
     pub fn can_be_provisioned(&self) -> bool {
-        !self.driver.has_own_engine() || self.is_created_elsewhere()
+        !self.driver.has_own_engine() || self.origin().is_some()
     }
 
     /// Returns how other machines reach this machine, if it runs on this workstation.

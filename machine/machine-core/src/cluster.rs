@@ -16,7 +16,10 @@ use machine_types::MachineName;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-pub use settings::{Authority, Bootstrap, JOIN_UNIT, Part, Proof, config, remove_private_keys, slow_config};
+pub use settings::{
+    Authority, Bootstrap, JOIN_UNIT, Part, Proof, add_join_unit, config, remove_private_keys, request_config,
+    slow_config,
+};
 
 /// Layout of `cluster.json` that this version writes.
 pub const CLUSTER_VERSION: u32 = 1;

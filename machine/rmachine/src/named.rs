@@ -61,9 +61,10 @@ pub(crate) fn look_up(context: &Context, names: &[MachineName]) {
     names.iter().for_each(|name| moved::find_members(context, name));
     let is_unknown = |name| !context.store.exists(name) && !context.store.cluster(name).exists();
     // Reading the state also tells the driver which system the machine runs.
+    let cached_from = |name: &MachineName| joined::capabilities(context, name)?.cached_from;
     let is_away = |name: &MachineName| {
         let state = || Machine::load(context, name)?.state(TIMEOUT);
-        joined::membership_of(context, name).is_some() && !matches!(state(), Ok(State::Running))
+        cached_from(name).is_some() && !matches!(state(), Ok(State::Running))
     };
     if names.iter().any(is_unknown) || names.iter().any(is_away) {
         for name in refresh(context).iter().filter(|name| names.contains(name)) {
@@ -73,8 +74,7 @@ pub(crate) fn look_up(context: &Context, names: &[MachineName]) {
         }
     }
     // `env --swarm` may name a cluster.
-    let cluster_of =
-        |name| joined::membership_of(context, name).map_or_else(|| name.clone(), |it| it.cluster);
+    let cluster_of = |name| cached_from(name).unwrap_or_else(|| name.clone());
     for cluster in names.iter().map(cluster_of).collect::<BTreeSet<_>>() {
         joined::pin_managers(context, &cluster);
     }

@@ -2,14 +2,13 @@
 
 use std::time::Duration;
 
-use kv_client::{Client, Config, Txn, compare, op};
+use kv_client::{Txn, compare, op};
 use machine_cluster::authority::reach_manager;
 use machine_cluster::{cluster, discovery, kv};
 use machine_control::context::Context;
 use machine_control::engine;
 use machine_control::failure::{Failure, FailureKind};
 use machine_control::machine::Machine;
-use machine_control::tasks::runtime;
 use machine_core::ports::{ENGINE_PORT, FLEET_PORT, KV_PORT};
 use machine_types::{MachineName, State, SwarmOptions};
 use machine_workstation::ports;
@@ -170,22 +169,17 @@ pub(crate) fn apply_flags(context: &Context, machine: &Machine) -> Result<(), Fa
 
 fn store_settings(context: &Context, machine: &Machine, replace: bool) -> Result<(), Failure> {
     let options = &machine.record.host_options;
-    let (Some(name), Some(address)) = (&options.cluster, cluster::endpoint(machine, KV_PORT)) else {
+    let Some(name) = &options.cluster else { return Ok(()) };
+    if cluster::endpoint(machine, KV_PORT).is_none() {
         return Ok(());
-    };
+    }
     for (setting, value) in settings(&options.swarm_options)? {
-        let failed = |error: &dyn std::error::Error| {
-            Failure::because(format!("could not store the swarm {setting}"), error)
-        };
         let key = format!("{SETTINGS}{setting}");
         let txn = Txn::new()
             .when((!replace).then(|| compare::absent(key.clone())))
             .then([op::put(key, value.to_owned())]);
-        let config =
-            Config::new([format!("https://{address}")]).with_tls(kv::tls(&context.store.cluster(name))?);
-        runtime()?.block_on(async {
-            Client::new(config).map_err(|it| failed(&it))?.txn(txn).await.map_err(|it| failed(&it))
-        })?;
+        kv::Kv::call_member(context, name, machine, async |client| Ok(client.txn(txn).await?))
+            .map_err(|failure| failure.within(&format!("could not store the swarm {setting}")))?;
     }
     Ok(())
 }

@@ -15,8 +15,8 @@ use swarm_node::Key;
 use swarm_node::cluster::Cluster;
 use swarm_node::record::Record;
 
-use crate::backup::with_client;
 use crate::keyring::Keyring;
+use crate::kv::Kv;
 
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct DataKey {
@@ -47,8 +47,9 @@ pub fn save(
     machine: &Machine,
     backup: &Path,
 ) -> Result<(), Failure> {
-    let stored =
-        with_client(context, cluster, machine, async |client| Cluster(client.clone()).local_record().await)?;
+    let stored = Kv::call_member(context, cluster, machine, async |client| {
+        Cluster(client.clone()).local_record().await
+    })?;
     let Some(record) = stored else { return Ok(()) };
     let key = record.data_key(&Keyring::of(context, cluster)?.present);
     let key = key.map_err(|error| Failure::new(format!("{error:#}")))?.text();

@@ -92,9 +92,7 @@ impl Fetched {
     pub fn without_addresses(self, context: &Context) -> Result<Self, Failure> {
         let mut snapshot = replacement::open_snapshot(context, &self.snapshot)?;
         let edit = || {
-            for address in snapshot.get_prefix(floating_core::PREFIX)? {
-                snapshot.delete(String::from_utf8_lossy(&address.key).into_owned())?;
-            }
+            swarm_node::restore::remove_floating_addresses(&mut snapshot)?;
             snapshot.encode()
         };
         let snapshot = edit().map_err(|error| Failure::because("could not read the snapshot", &error))?;

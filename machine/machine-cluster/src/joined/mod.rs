@@ -11,6 +11,7 @@ use std::sync::mpsc;
 use std::thread;
 use std::time::{Duration, Instant};
 
+use machine_control::capabilities::Capabilities;
 use machine_control::context::Context;
 use machine_control::failure::{self, Failure};
 use machine_control::joined::{JOINED, Membership, PXE};
@@ -88,7 +89,7 @@ pub fn add_manager(
 pub fn pin_managers(context: &Context, name: &MachineName) {
     let Ok(Some(record)) = cluster::find(context, name) else { return };
     let is_due = |name: &MachineName| {
-        membership_of(context, name).is_some_and(|member| member.serves_store)
+        capabilities(context, name).is_some_and(|it| it.cached_from.is_some() && it.may_serve_store)
             && !context.store.machine(name).join(machine_core::files::KNOWN_HOSTS).exists()
     };
     let due: Vec<MachineName> = record.members.into_keys().filter(is_due).collect();
@@ -119,16 +120,16 @@ pub fn membership_of(context: &Context, name: &MachineName) -> Option<Membership
     Membership::of(&context.store.load(name).ok()?)
 }
 
+/// Returns what this workstation can do with the named machine, if it has a record.
+pub fn capabilities(context: &Context, name: &MachineName) -> Option<Capabilities> {
+    Some(Capabilities::of(&context.store.load(name).ok()?))
+}
+
 /// Returns the id by which the fleet knows a member.
 pub fn fleet_id(context: &Context, name: &MachineName, member: &Member) -> Option<String> {
     let id = member.machine?;
-    let own = membership_of(context, name).map(|it| it.id).filter(|own| record_id(own) == id);
+    let own = capabilities(context, name).map(|it| it.fleet_id).filter(|own| record_id(own) == id);
     Some(own.unwrap_or_else(|| id.simple().to_string()))
-}
-
-/// Returns whether a machine joined by itself and has no store that this workstation can query.
-pub(crate) fn is_worker(machine: &Machine) -> bool {
-    Membership::of(&machine.record).is_some_and(|member| !member.serves_store)
 }
 
 fn refresh(context: &Context, name: &MachineName, limit: Duration) -> Result<Vec<MachineName>, Failure> {
@@ -169,7 +170,7 @@ fn query(context: &Context, cluster: &Cluster, limit: Duration) -> Result<Vec<Li
         return Ok(Vec::new());
     }
     let created = cluster.members.iter().filter(|(name, it)| {
-        it.mac.is_none() && membership_of(context, name).is_none_or(|own| own.origin.is_some())
+        it.mac.is_none() && capabilities(context, name).is_none_or(|own| own.can_be_provisioned)
     });
     let created: Vec<_> = created.filter_map(|(_, member)| member.machine).collect();
     let kv = Kv::of(context, &cluster.name)?;
@@ -213,7 +214,10 @@ fn apply(context: &Context, before: Cluster, listed: &[Listed]) -> Result<Vec<Ma
     for listed in listed {
         let mut next = record.clone();
         let Some((name, member)) = plan::place(&mut next, &taken, listed) else { continue };
-        let stored = membership_of(context, &name);
+        let stored = taken.iter().find_map(|it| match &it.holder {
+            Holder::Joined(stored) if it.name == name => Some(Membership::clone(stored)),
+            _ => None,
+        });
         if stored.as_ref() == Some(&member) && next == record && !needs_keys(context, &name) {
             continue;
         }

@@ -5,6 +5,7 @@
 
 use std::net::Ipv4Addr;
 
+use crate::routing::Network;
 use machine_control::joined::Membership;
 use machine_core::cluster::{Cluster, Member};
 use machine_types::MachineName;
@@ -89,13 +90,14 @@ pub(super) fn place(
     if others().any(|(other, _)| *other == name) {
         return None;
     }
+    let is_reachable = Network::of(cluster).is_reachable();
     let mut membership = Membership::new(cluster.name.clone(), listed.id.clone(), listed.address);
-    membership.on_switch = !cluster.is_routed();
+    membership.on_switch = !is_reachable;
     let mac = entry.as_ref().and_then(|(_, member)| member.mac.clone());
     // Two kinds of manager do not count as serving the store. A node added by `docker swarm join` uses one port for
     // everything, and a PXE machine becomes a worker again when it reboots.
     let has_usual_ports = id.simple().to_string() == listed.id;
-    membership.serves_store = listed.is_manager && cluster.is_routed() && has_usual_ports && mac.is_none();
+    membership.serves_store = listed.is_manager && is_reachable && has_usual_ports && mac.is_none();
     let member = Member {
         address: listed.address,
         machine: Some(id),

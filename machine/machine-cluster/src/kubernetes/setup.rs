@@ -42,7 +42,8 @@ pub struct Plan {
 pub fn plan(context: &Context, name: &MachineName, request: &Request) -> Result<Plan, Failure> {
     let current = installed(context, name)?.map(|record| record.settings);
     let mut settings = request.software.settings(name.as_str(), current.as_ref())?;
-    let routed = cluster::find(context, name)?.filter(|stored| stored.is_routed());
+    let routed =
+        cluster::find(context, name)?.filter(|stored| crate::routing::Network::of(stored).is_reachable());
     if current.is_none() {
         // Providers drop packets from addresses that are not a machine's own.
         settings.always_tunnel = routed.is_some();

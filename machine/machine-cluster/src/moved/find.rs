@@ -17,6 +17,7 @@ use swarm_node::search::{self, Hint};
 use super::identity::{self, Holder, id_of};
 use crate::cluster;
 use crate::roster::{self, Change};
+use crate::routing::Network;
 
 /// The maximum number of hosts that are checked when several claim to be the same machine.
 const MAX_CANDIDATES: usize = 8;
@@ -47,9 +48,9 @@ pub fn find_members(context: &Context, name: &MachineName) {
 /// Returns whether rmachine must track a machine's address itself. That is not needed for a machine whose provider
 /// reports its address, or for a machine on a switch, whose address never changes.
 fn is_followed(context: &Context, name: &MachineName) -> bool {
-    let is_routed = |name| matches!(cluster::find(context, &name), Ok(Some(record)) if record.is_routed());
+    let has_own_address = |name| matches!(cluster::find(context, &name), Ok(Some(record)) if !Network::of(&record).assigns_addresses());
     let Ok(record) = context.store.load(name) else { return false };
-    if !record.is_complete() || !record.host_options.cluster.clone().is_some_and(is_routed) {
+    if !record.is_complete() || !record.host_options.cluster.clone().is_some_and(has_own_address) {
         return false;
     }
     Machine::of(context, record).is_ok_and(|machine| {

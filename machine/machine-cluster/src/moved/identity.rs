@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use fleet_join::CertificateRole;
 use machine_control::context::Context;
-use machine_control::joined::Membership;
 use machine_control::machine::Machine;
 use machine_control::{ssh, tasks};
 use machine_core::files::KNOWN_HOSTS;
@@ -29,7 +28,7 @@ pub(super) struct Holder {
 
 /// Returns the id in a machine's cluster certificate.
 pub(super) fn id_of(machine: &Machine) -> String {
-    Membership::of(&machine.record).map_or_else(|| machine.record.id.simple().to_string(), |member| member.id)
+    machine.capabilities().fleet_id
 }
 
 pub(super) fn is_at(context: &Context, machine: &Machine, address: Ipv4Addr) -> bool {

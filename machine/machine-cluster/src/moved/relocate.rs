@@ -17,6 +17,7 @@ use machine_types::MachineName;
 use super::find::{change_member, store_address};
 use super::{STATE_TIMEOUT, follow, identity};
 use crate::kv::{Kv, eventually};
+use crate::routing::Network;
 use crate::{cluster, firewall, quorum};
 
 const RETURN_TIMEOUT: Duration = Duration::from_secs(180);
@@ -45,7 +46,7 @@ fn confirm(context: &Context, name: &MachineName, new: Ipv4Addr) -> Result<(), F
     refuse_unfinished(&machine)?;
     if address::stored(&machine).is_none() {
         let record = machine.record.host_options.cluster.as_ref().map(|name| cluster::load(context, name));
-        if !record.transpose()?.is_some_and(|record| record.is_routed()) {
+        if record.transpose()?.is_none_or(|record| Network::of(&record).assigns_addresses()) {
             return Err(Failure::new(format!(
                 "the address of `{name}` cannot be set: its driver provides it"
             ))

@@ -7,7 +7,7 @@ use machine_control::ssh;
 use machine_types::MachineName;
 use swarm_node::restore::{Request, Testimony};
 
-use super::older_images;
+use crate::older_images;
 
 const PROGRAM: &str = "PATH=/opt/rmachine/bin:$PATH fleetd --store";
 
@@ -28,7 +28,7 @@ impl Manager {
         let testimony: Testimony = match &output {
             Ok(output) => serde_json::from_str(last_line(output))
                 .map_err(|error| Failure::because(format!("the answer of `{name}` is not valid"), &error))?,
-            Err(_) => older_images::describe(&shell),
+            Err(_) => older_images::store::describe(&shell),
         };
         for file in &testimony.damaged {
             let cluster = machine.record.host_options.cluster.as_ref().map_or("CLUSTER", MachineName::as_str);
@@ -47,7 +47,8 @@ impl Manager {
 
     /// Returns a snapshot of the data on the machine's disk. Its kvd need not run.
     pub(super) fn export(&self) -> Result<Vec<u8>, Failure> {
-        let command = if self.has_older_image { older_images::EXPORT } else { &format!("{PROGRAM} export") };
+        let command =
+            if self.has_older_image { older_images::store::EXPORT } else { &format!("{PROGRAM} export") };
         let output = ssh::shell(&self.machine)?.root(command)?;
         BASE64_STANDARD.decode(last_line(&output)).map_err(|error| {
             Failure::because(format!("the answer of `{}` is not valid", self.name()), &error)

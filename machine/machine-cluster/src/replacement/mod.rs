@@ -3,7 +3,6 @@
 
 mod copies;
 mod manager;
-mod older_images;
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -26,7 +25,7 @@ use uuid::Uuid;
 use crate::keyring::Keyring;
 use crate::kv::{Kv, eventually};
 use crate::unfinished::{Command, Note};
-use crate::{applications, backup, joined, turn, users};
+use crate::{applications, joined, older_images, turn, users};
 pub(crate) use copies::{StoreCopy, keep_earlier, open as open_snapshot};
 pub(crate) use manager::Manager;
 
@@ -128,7 +127,7 @@ impl<'a> Replacement<'a> {
     pub(crate) fn deliver(&self, printer: &Printer) -> Result<(), Failure> {
         let requests = self.requests();
         if self.has_older_images() {
-            return older_images::replace(self.context, &requests, &self.snapshot, printer);
+            return older_images::store::replace(self.context, &requests, &self.snapshot, printer);
         }
         for (manager, request) in requests.iter().rev() {
             self.context.cancel().check()?;
@@ -146,7 +145,8 @@ impl<'a> Replacement<'a> {
         for manager in self.managers {
             let name = manager.name();
             eventually(self.context, SERVE_TIMEOUT, || {
-                let origin = backup::with_client(self.context, self.cluster, &manager.machine, Origin::read);
+                let origin =
+                    crate::kv::Kv::call_member(self.context, self.cluster, &manager.machine, Origin::read);
                 let is_new = origin.is_ok_and(|origin| origin.is_some_and(|it| it.id == self.request.id));
                 if is_new && Kv::of(self.context, self.cluster)?.status(name)?.leader != 0 {
                     return Ok(());
@@ -156,7 +156,7 @@ impl<'a> Replacement<'a> {
             })?;
         }
         if self.has_older_images() {
-            older_images::finish(&self.requests())?;
+            older_images::store::finish(&self.requests())?;
         }
         Ok(())
     }

@@ -10,6 +10,7 @@ use machine_types::MachineName;
 use uuid::Uuid;
 
 use crate::leave::remove_file;
+use crate::routing::Network;
 
 /// The requested changes, with their machines' ids.
 pub(super) type Changes = BTreeSet<(Uuid, Change)>;
@@ -24,14 +25,17 @@ pub enum Change {
     Options,
     /// The machine is deleted, or is no longer the cluster's concern.
     Removal,
+    /// Its creator has given up the keys with which it was created.
+    Disowning,
 }
 
 impl Change {
-    const ALL: [Self; 3] = [Self::Entry, Self::Options, Self::Removal];
+    const ALL: [Self; 4] = [Self::Entry, Self::Options, Self::Removal, Self::Disowning];
 
     /// Requests this change, which the next sync makes. The caller holds the cluster's lock.
     pub(crate) fn request(self, context: &Context, cluster: &MachineName, id: Uuid) -> Result<(), Failure> {
-        if !matches!(crate::cluster::find(context, cluster), Ok(Some(record)) if record.is_routed()) {
+        if !matches!(crate::cluster::find(context, cluster), Ok(Some(record)) if Network::of(&record).is_reachable())
+        {
             return Ok(());
         }
         context.store.make_dir(&directory(context, cluster))?;
@@ -49,6 +53,7 @@ impl Change {
             Self::Entry => "entry",
             Self::Options => "options",
             Self::Removal => "removal",
+            Self::Disowning => "disowning",
         }
     }
 }

@@ -11,7 +11,7 @@ use machine_control::joined::{Membership, provider};
 use machine_control::machine::Machine;
 use machine_store::cards::{self, REPORT};
 use machine_store::write_atomic;
-use machine_types::{EngineOptions, MachineName, Record};
+use machine_types::{EngineOptions, MachineName};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use swarm_node::cluster::Cluster;
@@ -110,15 +110,16 @@ impl Details {
         let Some(options) = options else { return Ok(()) };
         let mut record = before.clone();
         record.host_options.engine_options.clone_from(&options.engine);
-        if let Some(mut member) = Membership::of(&record) {
+        let add_data = |member: &mut Membership| {
+            member.driver_data = options.driver.clone().or_else(|| member.origin.clone()?.server);
+        };
+        if Membership::update(&mut record, add_data) {
             for (file, text) in options.files.iter().filter(|(file, _)| FILES.contains(&file.as_str())) {
                 write_if_changed(&directory.join(file), text)?;
             }
             if options.files.contains_key(EXTRA) {
                 record.host_options.ignition = context.relative(&directory.join(EXTRA));
             }
-            member.driver_data = options.driver.clone().or_else(|| member.origin.clone()?.server);
-            record = Record { driver: json!(member), ..record };
         }
         if record != before
             && let Some(_lock) = try_lock(context, name)?

@@ -43,7 +43,8 @@ pub(crate) struct Entry {
     /// Whether the storage path that created the machine has had a copy of the machine's private ssh host key. If so, a
     /// rotation must replace that key.
     pub(crate) is_host_key_copied: bool,
-    /// Whether another workstation has rotated the machine's keys, so that the creator's keys no longer work.
+    /// Whether the creator's keys no longer work, because another workstation has rotated them or the creator has given
+    /// them up.
     pub(crate) is_disowned: bool,
     /// Public files of the machine's directory, by name.
     pub(super) files: BTreeMap<String, String>,
@@ -75,6 +76,7 @@ impl List {
                     // The local name may differ, if the listed name was already taken on this workstation.
                     *listed = Entry { name: listed.name.clone(), ..entry.clone() };
                 }
+                (Change::Disowning, Some(listed), _) => listed.is_disowned = true,
                 _ => {}
             }
         }

@@ -15,6 +15,7 @@ use std::time::Duration;
 
 pub use changes::Change;
 use details::Details;
+use kv_client::pb::RangeRequest;
 use kv_client::{Txn, compare, op};
 use list::{FORMAT, List};
 use machine_control::context::Context;
@@ -25,15 +26,14 @@ use machine_core::ports::KV_PORT;
 use machine_types::MachineName;
 pub use records::take_over;
 use serde_json::{Value, json};
-use swarm_node::restore::keys::{self as store_keys, CARRIED_OVER, MACHINE_LIST as KEY};
+use swarm_node::restore::keys::{CARRIED_OVER, MACHINE_LIST as KEY};
 use uuid::Uuid;
 
 use crate::connection::{self, Connection};
+use crate::routing::Network;
 use crate::unfinished::{Command, Note};
 use crate::{cluster, detached, joined, keys, kv};
 
-/// The key prefix that maps each machine id to the account in which fleetd authorises the administrators' ssh keys.
-const SSH_ACCOUNTS: &str = "/_rmachine/cluster/public/ssh-account/";
 /// The file in a cluster's directory that caches the list.
 const CACHE: &str = "machines.json";
 /// The timeout for a command that can continue with its existing records.
@@ -83,8 +83,7 @@ pub(crate) fn sync_with(context: &Context, name: &MachineName, store: &Connectio
 
 /// Creates a cluster's machine records through the manager at `host`, when no existing record works.
 pub(crate) fn adopt(context: &Context, name: &MachineName, host: &str) -> Result<(), Failure> {
-    let endpoints = [format!("{host}:{KV_PORT}")];
-    let store = Connection::to(&endpoints, &kv::tls(&context.store.cluster(name))?, connection::TIMEOUT)?;
+    let store = kv::Kv::without_renewal(context, name)?.only_at(host).connect(connection::TIMEOUT)?;
     let _lock = cluster::lock(context, name)?;
     let Some(list) = read(&store)?.0 else { return Ok(()) };
     // Records from an earlier login may belong to another cluster, and must not be added to this one.
@@ -94,6 +93,20 @@ pub(crate) fn adopt(context: &Context, name: &MachineName, host: &str) -> Result
         records::forget(context, &mut record, id, false)?;
     }
     exchange(context, name, &store).map(drop)
+}
+
+/// Creates a cluster's machine records from the list as the manager at `host` has it, which needs no quorum. The list
+/// may be out of date, so the next sync compares everything.
+pub(crate) fn adopt_without_quorum(context: &Context, name: &MachineName, host: &str) -> Result<(), Failure> {
+    let request = RangeRequest { key: KEY.into(), serializable: true, ..RangeRequest::default() };
+    let read = async |client: &kv_client::Client| Ok(client.range(request).await?.kvs.pop());
+    let pair = kv::Kv::without_renewal(context, name)?
+        .call_member_at(&format!("{host}:{KV_PORT}"), read)
+        .map_err(|error| Failure::new(format!("the store at {host} does not answer: {error:#}")))?;
+    let Some(pair) = pair else { return Ok(()) };
+    let _lock = cluster::lock(context, name)?;
+    let mut record = cluster::load(context, name)?;
+    records::follow(context, &mut record, &parse(&pair.value)?, &List::default(), &BTreeSet::new()).map(drop)
 }
 
 /// Requests a change to what the cluster's store has of a member. The next sync makes it. The caller does not hold the
@@ -161,7 +174,7 @@ pub fn record_again(context: &Context, name: &MachineName, machine: &MachineName
 
 /// Returns whether other workstations may manage this cluster too.
 pub fn is_shared(context: &Context, name: &MachineName) -> bool {
-    matches!(cluster::find(context, name), Ok(Some(record)) if record.is_routed() && record.is_bootstrapped())
+    matches!(cluster::find(context, name), Ok(Some(record)) if Network::of(&record).is_reachable() && record.is_bootstrapped())
 }
 
 /// Makes the requested changes, and updates the records from the store. The caller holds the cluster's lock.
@@ -256,22 +269,18 @@ fn copy(context: &Context, name: &MachineName) -> List {
 /// Returns the machines that the fleet has removed. The managers that an unfinished recovery has left behind do not
 /// count yet, because the workstation that finishes it releases them as members.
 fn removed_from_fleet(store: &Connection) -> Result<BTreeSet<Uuid>, Failure> {
-    let settings = store.call(async |client| client.get_prefix(store_keys::SETTINGS).await)?;
+    let ids = store.membership(async |store| store.removed_machines().await)?;
     let note = store.call(async |client| client.get(Command::Recover.key()).await)?;
     let note: Note = note.and_then(|pair| serde_json::from_slice(&pair.value).ok()).unwrap_or_default();
-    let ids = settings.kvs.iter().filter_map(|pair| store_keys::removed_id(str::from_utf8(&pair.key).ok()?));
-    Ok(ids.map(joined::record_id).filter(|id| !note.machines.contains(id)).collect())
+    Ok(ids.iter().map(|id| joined::record_id(id)).filter(|id| !note.machines.contains(id)).collect())
 }
 
 fn publish_ssh_accounts(store: &Connection, stored: &List, next: &List) -> Result<(), Failure> {
     for (id, entry) in next.machines.iter().chain(&stored.machines) {
         let account = |list: &List| Some(list.machines.get(id)?.origin.as_ref()?.ssh_user.clone());
-        let key = format!("{SSH_ACCOUNTS}{}", entry.id);
-        match account(next) {
-            same if same == account(stored) => continue,
-            Some(account) => store.call(async |client| client.put(key, account).await)?,
-            None => store.call(async |client| client.delete(key).await)?,
-        };
+        if account(next) != account(stored) {
+            store.membership(async |store| store.set_ssh_account(&entry.id, account(next)).await)?;
+        }
     }
     Ok(())
 }
@@ -279,14 +288,17 @@ fn publish_ssh_accounts(store: &Connection, stored: &List, next: &List) -> Resul
 /// Returns the stored list, and the revision that wrote it.
 fn read(store: &Connection) -> Result<(Option<List>, i64), Failure> {
     let Some(pair) = store.call(async |client| client.get(KEY).await)? else { return Ok((None, 0)) };
-    let value: Value = serde_json::from_slice(&pair.value).unwrap_or_default();
+    Ok((Some(parse(&pair.value)?), pair.mod_revision))
+}
+
+fn parse(bytes: &[u8]) -> Result<List, Failure> {
+    let value: Value = serde_json::from_slice(bytes).unwrap_or_default();
     if value["format"].as_u64() > Some(FORMAT.into()) {
         return Err(Failure::new("the cluster's list of machines was written by a newer rmachine")
             .hint("use that version, or a newer one"));
     }
-    let list = serde_json::from_value(value).map_err(|error| {
+    serde_json::from_value(value).map_err(|error| {
         Failure::because("the cluster's list of machines is damaged", &error)
             .hint(format!("after `rmachine kvctl del {KEY}`, this workstation writes it again"))
-    })?;
-    Ok((Some(list), pair.mod_revision))
+    })
 }

@@ -9,6 +9,7 @@ use std::net::IpAddr;
 use std::path::Path;
 use std::time::Duration;
 
+use machine_control::capabilities::Capabilities;
 use machine_control::context::Context;
 use machine_control::failure::Failure;
 use machine_control::joined::{JOINED, Membership, Origin, provider};
@@ -37,7 +38,7 @@ const ENTRY: &str = "listed.json";
 pub(crate) const HOST_KEY: &str = "ssh_host_ed25519_key";
 const OUR_IMAGE: &str = "hostos";
 
-/// Returns the entries of a cluster's members. A new manager is described as soon as it has its certificate, so that
+/// Returns the entries of a cluster's members. A new machine is described before it gets its request to join, so that
 /// any workstation can finish or remove it if its joining is interrupted.
 pub(super) fn describe_all(context: &Context, record: &Cluster) -> Entries {
     let entry = |(name, member): (&MachineName, &Member)| {
@@ -60,19 +61,18 @@ pub(crate) fn describe(machine: &Machine, member: &Member) -> Option<Entry> {
         is_disowned: false,
         files: BTreeMap::new(),
     };
-    match Membership::of(&machine.record) {
-        Some(own) if own.origin.is_none() => return Some(Entry { id: own.id, ..entry }),
-        Some(Membership { mut origin, .. }) => {
-            // The machine may have joined again with another cluster address.
-            let host = machine.driver.address().filter(|host| *host != member.address.to_string());
-            origin.iter_mut().for_each(|origin| origin.host.clone_from(&host));
-            entry = Entry { member: entry.member, origin, ..stored_entry(directory)? };
-        }
-        None => {
-            entry.origin = Some(origin(machine, member));
-            entry.login_key = public_login_key(directory);
-            entry.is_host_key_copied = directory.join(HOST_KEY).exists();
-        }
+    let capabilities = machine.capabilities();
+    if !capabilities.can_be_provisioned {
+        return Some(Entry { id: capabilities.fleet_id, ..entry });
+    }
+    if let Some(mut origin) = capabilities.origin {
+        // The machine may have joined again with another cluster address.
+        origin.host = machine.driver.address().filter(|host| *host != member.address.to_string());
+        entry = Entry { member: entry.member, origin: Some(origin), ..stored_entry(directory)? };
+    } else {
+        entry.origin = Some(origin(machine, member));
+        entry.login_key = public_login_key(directory);
+        entry.is_host_key_copied = directory.join(HOST_KEY).exists();
     }
     entry.files = shared_files(directory);
     if !machine.driver.has_own_ssh() {
@@ -217,7 +217,7 @@ pub(super) fn try_lock(context: &Context, name: &MachineName) -> Result<Option<L
 /// Deletes a machine's record if it only caches what the cluster knows, and returns whether it did. The caller holds
 /// the machine's lock.
 pub(crate) fn delete_if_cached(context: &Context, record: &Record) -> Result<bool, Failure> {
-    if Membership::of(record).is_none() {
+    if Capabilities::of(record).cached_from.is_none() {
         return Ok(false);
     }
     socket::forget(context, &record.name);
@@ -308,17 +308,21 @@ fn enter(
     } else {
         detached::add(context, &record.name, &[id])?;
     }
-    if let Some(present) = Membership::of(&machine) {
-        membership.driver_data = present.driver_data;
-    } else if has_lost_keys(context, &record.name, &Machine::of(context, machine.clone())?, entry) {
+    let follow = |present: &mut Membership| {
+        membership.driver_data = present.driver_data.take();
+        present.clone_from(&membership);
+    };
+    if !Membership::update(&mut machine, follow) {
+        if !has_lost_keys(context, &record.name, &Machine::of(context, machine.clone())?, entry) {
+            context.store.save(&machine)?;
+            return Ok(Some(name));
+        }
         let former = context.store.machine(&name).join("config.before-rotation.json");
         write_atomic(&former, json!(machine).to_string().as_bytes(), 0o600)?;
         JOINED.clone_into(&mut machine.driver_name);
-    } else {
-        context.store.save(&machine)?;
-        return Ok(Some(name));
+        machine.driver = json!(membership);
     }
-    context.store.save(&Record { driver: json!(membership), ..machine })?;
+    context.store.save(&machine)?;
     let directory = context.store.machine(&name);
     for (file, text) in entry.files.iter().filter(|(file, _)| is_shared_file(file)) {
         write_atomic(&directory.join(file), text.as_bytes(), 0o600)?;
@@ -338,7 +342,7 @@ fn is_plain(entry: &Entry) -> bool {
 /// Returns whether a machine's record must be updated from the list. A machine that joined by itself is updated from
 /// the fleet instead, and a machine that was created here is updated by its driver.
 fn is_stale(context: &Context, cluster: &MachineName, machine: &Machine, entry: &Entry) -> bool {
-    if Membership::of(&machine.record).is_none() {
+    if !machine.driver.has_own_engine() {
         return has_lost_keys(context, cluster, machine, entry);
     }
     entry.origin.is_some()

@@ -6,7 +6,7 @@
 //! restarts.
 
 use machine_control::failure::Failure;
-use machine_control::joined::{JOINED, Membership, PXE};
+use machine_control::joined::{JOINED, PXE};
 use machine_control::keys::own_keys;
 use machine_control::machine::Machine;
 use machine_control::progress::Printer;
@@ -53,22 +53,21 @@ pub(super) fn replace_authority(rotation: &Rotation<'_>) -> Result<(), Failure> 
 }
 
 pub(super) fn replace_keys(rotation: &Rotation<'_>, machine: &mut Machine) -> Result<(), Failure> {
-    match Membership::of(&machine.record) {
-        None => keys::renew(rotation.context, machine, false)?,
-        Some(member) => {
-            // For a joined machine, these are the keys of the relay on this workstation.
-            own_keys(rotation.context, machine)?;
-            if member.origin.is_none() && machine.record.driver_name != PXE {
-                return Ok(());
-            }
-            close_port(machine)?;
+    if machine.driver.has_own_engine() {
+        // For a joined machine, these are the keys of the relay on this workstation.
+        own_keys(rotation.context, machine)?;
+        if !machine.can_be_provisioned() && machine.record.driver_name != PXE {
+            return Ok(());
         }
+        close_port(machine)?;
+    } else {
+        keys::renew(rotation.context, machine, false)?;
     }
     Printer::new(&machine.record.name).step("its engine no longer trusts the old CA");
     Ok(())
 }
 
-fn close_port(machine: &Machine) -> Result<(), Failure> {
+pub(super) fn close_port(machine: &Machine) -> Result<(), Failure> {
     let now = OffsetDateTime::now_utc();
     let failed = |error| Failure::because("could not create a certificate", &error);
     let ca = machine_pki::authority("discarded", now).map_err(failed)?;

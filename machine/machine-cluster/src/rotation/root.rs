@@ -14,8 +14,8 @@ use swarm_node::fingerprint;
 use time::OffsetDateTime;
 
 use super::{Journal, Rotation};
-use crate::connection::{self, Connection, TIMEOUT};
-use crate::kv::{self, eventually};
+use crate::connection::{Connection, TIMEOUT};
+use crate::kv::{self, Kv, eventually};
 use crate::{authority, cluster, joined, keyring, keys, roles, users};
 
 const OLD_ROOT: &str = "old-root";
@@ -49,8 +49,8 @@ pub(super) fn replace(rotation: &Rotation<'_>) -> Result<(), Failure> {
     let client = journal.file("client.pem", &(client.cert + &client.key))?;
     let tls = Tls::from_files(&roots, Some(&client), Some(&client))
         .map_err(|error| Failure::because("the cluster's new keys are unusable", &error))?;
-    let endpoints = connection::endpoints(context, cluster)?;
-    let connect = || Connection::to(&endpoints, &tls, TIMEOUT);
+    let members = Kv::without_renewal(context, cluster)?.with_tls(tls);
+    let connect = || members.connect(TIMEOUT);
 
     rotation.printer.step("replacing its CA");
     // If the store already accepts the new certificate, the rotation has begun and `begin` is skipped.

@@ -1,5 +1,6 @@
 //! Replaces a machine's ssh keys. An old key is removed only after a login with its successor has worked.
 
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use access_core::ssh::is_openssh_session;
@@ -20,7 +21,7 @@ use crate::leave::remove_file;
 use crate::roster::records::{self, HOST_KEY, public_login_key};
 
 /// How long to wait for sshd to restart, or for fleetd to authorise a user's key again.
-const LOGIN_TIMEOUT: Duration = Duration::from_secs(60);
+pub(super) const LOGIN_TIMEOUT: Duration = Duration::from_secs(60);
 /// The script that prints the id and the title of each OpenSSH process outside containers.
 const LIST_OPENSSH: &str = r#"cd /proc; for id in $(grep -ls '^sshd' [0-9]*/comm | cut -d/ -f1); do
     test "$(readlink $id/ns/pid $id/ns/net)" != "$(readlink self/ns/pid self/ns/net)" || echo "$id $(tr '\0\n' '  ' < $id/cmdline)"
@@ -38,11 +39,20 @@ pub(super) fn held_keys(rotation: &Rotation<'_>) -> Result<Vec<String>, Failure>
 
 /// Deletes the login keys that are stored for PXE and discovery configs, so that the next configs get new keys.
 pub(super) fn discard_boot_keys(rotation: &Rotation<'_>) -> Result<(), Failure> {
-    let cluster = rotation.context.store.cluster(rotation.cluster);
+    discard_keys_of_configs(&rotation.context.store.cluster(rotation.cluster))
+}
+
+pub(super) fn discard_keys_of_configs(cluster: &Path) -> Result<(), Failure> {
+    config_directories(cluster)
+        .flat_map(|it| [it.join(LOGIN_KEY), it.join(LOGIN_PUBLIC_KEY)])
+        .try_for_each(remove_file)
+}
+
+/// Returns the directories below a cluster's that have the login key of a PXE or discovery config.
+pub(super) fn config_directories(cluster: &Path) -> impl Iterator<Item = PathBuf> {
     let of_pxe =
         std::fs::read_dir(cluster.join("pxe")).into_iter().flatten().flatten().map(|entry| entry.path());
-    let directories = of_pxe.chain([cluster.join("discovery")]).filter(|path| path.is_dir());
-    directories.flat_map(|it| [it.join(LOGIN_KEY), it.join(LOGIN_PUBLIC_KEY)]).try_for_each(remove_file)
+    of_pxe.chain([cluster.join("discovery")]).filter(|path| path.is_dir())
 }
 
 /// Replaces a machine's ssh host key. This applies only to machines with our image, since only they get their host key

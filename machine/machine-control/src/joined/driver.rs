@@ -175,7 +175,7 @@ impl Driver for Joined {
 
     fn ssh(&self) -> Option<SshEndpoint> {
         let user = self.login_user().to_owned();
-        if !self.link.member.on_switch {
+        if !self.link.member.needs_gateway() {
             return Some(SshEndpoint { host: self.address()?, port: self.link.member.ssh_port(), user });
         }
         Some(SshEndpoint { host: "127.0.0.1".into(), port: relay::Ports::read(&self.place.dir)?.ssh?, user })

@@ -58,7 +58,7 @@ pub(super) struct Link {
 impl Link {
     /// Opens a connection to a port at the member's address, without verifying which machine responds.
     pub(super) async fn dial(&self, port: u16) -> Result<Stream, LinkError> {
-        let gateway = if self.member.on_switch { Some(self.gateway().await?) } else { None };
+        let gateway = if self.member.needs_gateway() { Some(self.gateway().await?) } else { None };
         let host = self.member.host();
         let connect = async {
             io::Result::Ok(match gateway {

@@ -45,8 +45,8 @@ echo "ssh-ed25519 $(grep -v '^-' /etc/ssh/ssh_host_ed25519_key | base64 -d | tai
 /// to the member's cluster, does nothing and returns false. Fails if the user has logged in but is not an
 /// administrator.
 pub(crate) fn use_personal_key(machine: &Machine) -> Result<bool, Failure> {
-    let Some(member) = Membership::of(&machine.record) else { return Ok(false) };
-    let cluster = machine_store::Store::at(&machine.place.store)?.cluster(&member.cluster);
+    let Some(cluster) = machine.capabilities().cached_from else { return Ok(false) };
+    let cluster = machine_store::Store::at(&machine.place.store)?.cluster(&cluster);
     crate::credential::copy_ssh_key(&cluster, &machine.place.dir)
 }
 

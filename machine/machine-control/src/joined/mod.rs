@@ -97,6 +97,19 @@ impl Membership {
             .unwrap_or_else(|| self.address.to_string())
     }
 
+    /// Returns whether this workstation reaches the machine only through another machine of its cluster.
+    pub(crate) fn needs_gateway(&self) -> bool {
+        self.on_switch
+    }
+
+    /// Changes the membership in a record, and returns whether the record has one.
+    pub fn update(record: &mut Record, change: impl FnOnce(&mut Self)) -> bool {
+        let Some(mut member) = Self::of(record) else { return false };
+        change(&mut member);
+        record.driver = serde_json::json!(member);
+        true
+    }
+
     fn ssh_port(&self) -> u16 {
         self.origin.as_ref().and_then(|origin| origin.ssh_port).unwrap_or(link::SSH_PORT)
     }

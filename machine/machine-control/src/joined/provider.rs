@@ -107,7 +107,7 @@ pub fn original(machine: Machine) -> Result<Machine, Failure> {
 /// Returns a machine's [`original`] if this workstation knows the options with which the machine was created. It does
 /// for its own machines. The options of others come through the cluster, once a workstation that has them has synced.
 pub fn with_options(context: &Context, machine: &Machine) -> Result<Option<Machine>, Failure> {
-    if Membership::of(&machine.record).is_some_and(|member| member.driver_data.is_none()) {
+    if !machine.capabilities().has_options {
         return Ok(None);
     }
     original(Machine::of(context, machine.record.clone())?).map(Some)

@@ -167,7 +167,7 @@ async fn answer(
 async fn listen(store: &Store, name: &MachineName, preferred: Ports) -> io::Result<Listeners> {
     let route = Route { store: store.clone(), name: name.clone() };
     let mut listeners = Listeners { ports: Ports::default(), tasks: JoinSet::new() };
-    if route.link()?.member.on_switch {
+    if route.link()?.member.needs_gateway() {
         listeners.ports.ssh =
             Some(listeners.add(preferred.ssh.unwrap_or(0), route.clone(), Route::carry_ssh).await?);
     }

@@ -1,8 +1,10 @@
-//! The files and units that make a machine a member of its cluster, as a part of an Ignition config.
+//! The part of an Ignition config that makes a machine a member of its cluster. [`request_config`] delivers a request,
+//! which the machine performs. Images up to 0.5.0 cannot do that, so [`config`] gives them their files and units.
 
 use std::net::Ipv4Addr;
 
-use cluster_core::settings;
+use cluster_core::joining::REQUEST_FILE;
+use cluster_core::{Role, settings};
 use machine_types::MachineName;
 use serde_json::{Value, json};
 
@@ -71,7 +73,31 @@ pub struct Authority<'a> {
     pub revoked: &'a str,
 }
 
-/// Returns the part of a machine's Ignition config that makes it a member.
+/// Returns the part of an Ignition config that delivers a request to join, and enables the daemons that perform it.
+/// `variables` are written at once, because a user's unit may read them before any daemon has started.
+#[must_use]
+pub fn request_config(request: &str, role: Role, variables: &[String]) -> Value {
+    let daemons = if role == Role::Manager { &DAEMONS[..] } else { &DAEMONS[..1] };
+    let units: Vec<Value> = daemons.iter().map(|name| json!({ "name": name, "enabled": true })).collect();
+    let files =
+        [file(REQUEST_FILE, 0o600, request), file(settings::ENVIRONMENT_FILE, 0o644, &text(variables))];
+    json!({ "ignition": { "version": SPEC_VERSION }, "storage": { "files": files }, "systemd": { "units": units } })
+}
+
+/// Adds [`JOIN_UNIT`] to the result of [`request_config`], for a machine whose units need its certificate.
+pub fn add_join_unit(config: &mut Value) {
+    let contents = format!(
+        "[Unit]\nDescription=Joining the cluster\nAfter=network-online.target\nWants=network-online.target\n\
+         Before=fleet.service\nConditionPathExists={REQUEST_FILE}\n\n\
+         [Service]\nType=oneshot\nRemainAfterExit=yes\nTimeoutStartSec=600\nExecStart=/usr/bin/fleetd --join prepare\n\n\
+         [Install]\nWantedBy=multi-user.target\n"
+    );
+    if let Some(units) = config["systemd"]["units"].as_array_mut() {
+        units.push(json!({ "name": JOIN_UNIT, "enabled": true, "contents": contents }));
+    }
+}
+
+/// Returns the part of an Ignition config that makes a machine with an image up to 0.5.0 a member.
 #[must_use]
 pub fn config(part: &Part<'_>) -> Value {
     config_with(part, settings::FLEET_TIMEOUTS)
@@ -81,7 +107,7 @@ pub fn config(part: &Part<'_>) -> Value {
 /// machine does not count as lost while it waits.
 #[must_use]
 pub fn slow_config(part: &Part<'_>) -> Value {
-    config_with(part, "etcd_request_timeout = 15\nagent_ttl = 30s")
+    config_with(part, settings::SLOW_FLEET_TIMEOUTS)
 }
 
 /// Builds the member config. `timeouts` are lines of fleet.conf.
@@ -123,16 +149,27 @@ fn config_with(part: &Part<'_>, timeouts: &str) -> Value {
     })
 }
 
-/// Removes the member's and the CA's private keys from an Ignition config, and returns whether the config had any.
+/// Removes the member's and the CA's private keys and a request to join from an Ignition config, and returns whether
+/// the config had any.
 pub fn remove_private_keys(config: &mut Value) -> bool {
     let Some(files) = config.pointer_mut("/storage/files").and_then(Value::as_array_mut) else {
         return false;
     };
     let paths = ["key.pem", "identity.pem", "ca-key.pem"].map(|name| format!("/var/lib/fleet/tls/{name}"));
     let count = files.len();
-    files.retain(|file| !paths.iter().any(|path| file["path"] == **path));
-    files.len() < count
+    let has_request = files.iter().any(|file| file["path"] == REQUEST_FILE);
+    files.retain(|file| file["path"] != REQUEST_FILE && !paths.iter().any(|path| file["path"] == **path));
+    let is_changed = files.len() < count;
+    if has_request && let Some(units) = config.pointer_mut("/systemd/units").and_then(Value::as_array_mut) {
+        // After a reset of the machine, the daemons would have no settings, and would start a store of their own.
+        let daemons = units.iter_mut().filter(|unit| DAEMONS.iter().any(|name| unit["name"] == *name));
+        daemons.for_each(|unit| unit["enabled"] = false.into());
+    }
+    is_changed
 }
+
+/// The units of a manager. A worker has only the first.
+const DAEMONS: [&str; 2] = ["fleet.service", "kv.service"];
 
 /// The access rules that restrict workers in the store. kvd selects a client's rules by the organisational unit in its
 /// certificate. The rules name keys of fleet's registry, and the registry's tests check that the rules match those
@@ -288,5 +325,14 @@ mod tests {
         let contents = unit["contents"].as_str().expect("contents");
         assert!(contents.contains(" --name metal1 --name 10.66.5.20 10.66.5.10:49153 10.66.5.11:49153\n"));
         assert!(!contents.contains("SWMTKN"), "a world-readable file holds no secret");
+    }
+
+    #[test]
+    fn a_config_without_its_request_starts_no_daemon() {
+        let mut config = request_config("PRIVATE-ca", Role::Manager, &["A=1".into()]);
+        assert!(remove_private_keys(&mut config));
+        assert!(
+            !config.to_string().contains("PRIVATE-") && !config.to_string().contains(r#""enabled":true"#)
+        );
     }
 }

@@ -60,7 +60,7 @@ pub(crate) fn provision(context: &Context, args: &Many) -> Result<ExitCode, Fail
         let has_moved = address::has_moved(&machine);
         renew(context, &mut machine, has_moved)?;
         firewall::update_around(context, &machine);
-        Printer::new(name).step(if machine.is_created_elsewhere() {
+        Printer::new(name).step(if machine.origin().is_some() {
             "has a new cluster certificate; its engine keeps the settings of the workstation that created it"
         } else {
             "is provisioned"

@@ -22,6 +22,7 @@ use std::thread;
 pub(crate) use flags::Create;
 use fleet_join::MemberRole;
 use machine_cluster::plan::{self, Plan};
+use machine_cluster::routing::Network;
 use machine_cluster::{join, member, moved};
 use machine_control::context::Context;
 use machine_control::emulation::Change;
@@ -98,8 +99,8 @@ pub(crate) fn run(context: &Context, args: &Create) -> Result<ExitCode, Failure>
 
     let is_new_cluster = membership::is_new(context, args)?;
     let has_firewall = prepared.iter().any(|it| it.machine.driver.cluster_network().is_some());
-    let on_switch = prepared.iter().any(|it| it.machine.switch().is_some());
-    let plan = if on_switch { membership::plan(context, args, &names)? } else { None };
+    let has_addresses = prepared.iter().any(|it| Network::of_machine(&it.machine).assigns_addresses());
+    let plan = if has_addresses { membership::plan(context, args, &names)? } else { None };
     let cluster = match &plan {
         Some(plan) => Some(plan.name.clone()),
         None => prepared.iter().find_map(|it| membership::to_join_after_boot(args, &it.machine)),
@@ -109,7 +110,7 @@ pub(crate) fn run(context: &Context, args: &Create) -> Result<ExitCode, Failure>
     let Some(cluster) = cluster else { return Ok(ExitCode::SUCCESS) };
     member::wait_for_fleet(context, &cluster, &names)?;
     // In a routed cluster, the first machine already confined the workers when it joined.
-    if is_new_cluster && on_switch {
+    if is_new_cluster && plan.is_some() {
         machine_cluster::hardening::confine_workers(context, &cluster);
     }
     if has_firewall {
@@ -196,6 +197,7 @@ fn create_one(
             if others_may_wait && failure.code != Failure::INTERRUPTED {
                 printer.step(&format!("failed: {}", failure.message));
             }
+            plan.iter().for_each(|plan| plan.withdraw_voter(context, &machine.record.name));
             Err(undo::undo(context, machine, failure))
         }
     }

@@ -15,6 +15,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use clap::{Args, Subcommand};
 use machine_cluster::{cluster, joined};
+use machine_control::capabilities::Capabilities;
 use machine_control::context::Context;
 use machine_control::failure::Failure;
 use machine_pxe::{Inventory, Known, Mac};
@@ -143,14 +144,15 @@ fn forget(context: &Context, name: &MachineName, mac: Mac) -> Result<ExitCode, F
 /// Revokes a machine's boot approval when the machine is removed, so that it does not rejoin the cluster at its next
 /// boot.
 pub(crate) fn revoke_approval(context: &Context, name: &MachineName) -> Result<(), Failure> {
-    let Some(member) = joined::membership_of(context, name) else { return Ok(()) };
-    let is_it = |known: &Known| known.machine_id().simple().to_string() == member.id;
-    if !known(context, &member.cluster).iter().any(is_it) {
+    let Some(Capabilities { fleet_id, cached_from: Some(cluster), .. }) = joined::capabilities(context, name)
+    else {
+        return Ok(());
+    };
+    let is_it = |known: &Known| known.machine_id().simple().to_string() == fleet_id;
+    if !known(context, &cluster).iter().any(is_it) {
         return Ok(());
     }
-    update(&inventory_file(context, &member.cluster), |inventory| {
-        inventory.machines.retain(|_, it| !is_it(it))
-    })
+    update(&inventory_file(context, &cluster), |inventory| inventory.machines.retain(|_, it| !is_it(it)))
 }
 
 /// Returns the machines that asked to boot into a cluster.

@@ -8,11 +8,12 @@ use clap::Args;
 use machine_cluster::keys::MEMBER;
 use machine_cluster::membership::{Departure, plan_departures, plan_forced_departures};
 use machine_cluster::{cluster, daemons, firewall, kubernetes, roster, switch, turn};
+use machine_control::capabilities::Capabilities;
 use machine_control::confirm::{Answer, ask};
 use machine_control::context::Context;
 use machine_control::drivers;
 use machine_control::failure::Failure;
-use machine_control::joined::{Membership, provider};
+use machine_control::joined::provider;
 use machine_control::machine::{Machine, known};
 use machine_control::progress;
 use machine_control::tasks::each;
@@ -127,7 +128,7 @@ impl Removal {
 
     /// Performs the removal. Returns the names of the machines whose servers may still exist at a provider.
     fn perform(mut self, context: &Context) -> Result<Vec<String>, Failure> {
-        self.departures.iter().try_for_each(|it| it.drain(context, self.force))?;
+        self.departures.iter().try_for_each(|it| it.begin(context, self.force))?;
         let departing =
             self.departures.iter().flat_map(|it| it.machines().iter().map(move |name| (it, name)));
         let stay = |(departure, name): (&Departure, &MachineName)| {
@@ -272,7 +273,7 @@ fn remove(
                 record = server.record;
                 context.store.save(&record)?;
             }
-            if Membership::of(&record).is_some() {
+            if Capabilities::of(&record).cached_from.is_some() {
                 left_over = Some(name.to_string());
                 eprintln!("hint: `{name}` still exists at its provider; delete it there");
             } else {
@@ -347,7 +348,7 @@ fn remove_resources(
         kubernetes::departure::uninstall(&machine);
         daemons::stop(&machine);
     }
-    if machine.is_created_elsewhere() {
+    if machine.origin().is_some() {
         machine.check_removal()?;
     }
     machine.remove_resources(context.cancel())

@@ -19,7 +19,7 @@ pub const SSH_ACCOUNTS: &str = "/_rmachine/cluster/public/ssh-account/";
 pub const CARRIED_OVER: u64 = 0;
 
 /// The prefix of each machine's settings in the fleet, among them the [mark of its removal](removed_id).
-pub const SETTINGS: &str = "/_coreos.com/fleet/setting/";
+pub(crate) const SETTINGS: &str = "/_coreos.com/fleet/setting/";
 pub(crate) const INVITATIONS: &str = "/_coreos.com/fleet/join/invitation/";
 pub(super) const TOKENS: &str = "/_coreos.com/fleet/join/token/";
 pub(super) const MEMBERS: &str = "/_coreos.com/fleet/join/member/";
@@ -99,7 +99,7 @@ pub(super) fn removal_mark(id: &str) -> String {
 }
 
 /// Returns the machine that `key` marks as removed, if it is such a mark.
-pub fn removed_id(key: &str) -> Option<&str> {
+pub(crate) fn removed_id(key: &str) -> Option<&str> {
     key.strip_prefix(SETTINGS)?.strip_suffix("/removed").filter(|id| !id.contains('/'))
 }
 

@@ -13,8 +13,9 @@ use apply_core::file::Group;
 use apply_core::file::flags::{self, Setting};
 use machine_cluster::applied::{Applied, DIGESTS_FILE, MACHINES};
 use machine_cluster::cluster;
+use machine_control::capabilities::Capabilities;
 use machine_control::failure::Failure;
-use machine_control::joined::{Membership, provider};
+use machine_control::joined::{Origin, provider};
 use machine_control::machine::Machine;
 use machine_pxe::Mac;
 use machine_types::MachineName;
@@ -80,17 +81,17 @@ pub(super) fn observed(
     lacks_image: bool,
     published: &BTreeMap<String, String>,
 ) -> Result<Observed, Failure> {
-    let member = Membership::of(&machine.record);
+    let Capabilities { cached_from, origin, .. } = machine.capabilities();
+    let is_cached = cached_from.is_some();
     // Without the provider's variables, the published digests still allow a comparison.
     let original = provider::with_options(run.context, machine).ok().flatten();
     let machine = original.as_ref().unwrap_or(machine);
-    let (mut found, is_complete) = match &member {
-        Some(member) if machine.driver.has_own_engine() => {
-            of_other(member, published.get(&machine.record.id.to_string()))
-        }
-        _ => of_own(machine, lacks_image)?,
+    let (mut found, is_complete) = if is_cached && machine.driver.has_own_engine() {
+        of_other(origin.as_ref(), published.get(&machine.record.id.to_string()))
+    } else {
+        of_own(machine, lacks_image)?
     };
-    if member.is_some() {
+    if is_cached {
         // Only the creating workstation records these.
         let local = found.iter_mut().filter(|(key, _)| SETTABLE.contains(&key.as_str()));
         local.for_each(|(_, (_, change))| *change = Change::Elsewhere);
@@ -100,7 +101,7 @@ pub(super) fn observed(
         let is_met = group.setting(&key).is_some_and(|setting| {
             let is_stored =
                 stored.iter().any(|(flag, values)| flags::key(flag) == key && *values == setting.values);
-            is_stored || is_credential(setting) && (member.is_some() || !found.contains_key(&key))
+            is_stored || is_credential(setting) && (is_cached || !found.contains_key(&key))
         });
         if key == COMPUTER
             && let Some(is_same) = is_same_computer(run, machine)
@@ -111,7 +112,7 @@ pub(super) fn observed(
         } else if is_complete {
             // The machine was created without this option. Record it as `false`, which is right for a switch and makes
             // any other value count as a change.
-            let change = if member.is_some() { Change::Never } else { change_of(&key) };
+            let change = if is_cached { Change::Never } else { change_of(&key) };
             found.entry(key).or_insert((digest("false"), change));
         }
     }
@@ -187,8 +188,8 @@ fn of_own(machine: &Machine, lacks_image: bool) -> Result<(Observed, bool), Fail
 
 /// Returns the option digests of a machine that was created elsewhere, and whether they cover all of its options.
 /// `text` is the JSON that the creating workstation has published.
-fn of_other(member: &Membership, text: Option<&String>) -> (Observed, bool) {
-    let Some(origin) = &member.origin else { return (Observed::new(), false) };
+fn of_other(origin: Option<&Origin>, text: Option<&String>) -> (Observed, bool) {
+    let Some(origin) = origin else { return (Observed::new(), false) };
     let mut published: Published = text.and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default();
     published.replace.insert("driver".to_owned(), digest(&origin.driver));
     let replacement = if origin.server.is_some() { Change::Replace } else { Change::Elsewhere };

@@ -267,7 +267,7 @@ fn examine(
     if !is_running || lacks_image {
         return Ok((found, None));
     }
-    if joined::membership_of(run.context, &found.name).is_some() {
+    if machine.driver.has_own_engine() {
         // Retry, because a machine starts accepting an administrator's ssh key only a moment after the cluster login.
         eventually(run.context, ANSWER_TIMEOUT, || machine_control::ssh::shell(&machine).map(drop))?;
     }

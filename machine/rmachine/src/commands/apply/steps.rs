@@ -91,7 +91,6 @@ fn perform_one(run: &Run<'_>, step: &Step) -> Result<(), Failure> {
 }
 
 fn create_machines(run: &Run<'_>, names: &[MachineName]) -> Result<(), Failure> {
-    names.iter().try_for_each(|name| undo_interrupted_entry(run, name))?;
     let group = group(run, &names[0]);
     let mut create = Create::of_group(&run.input.file, group, names)?;
     if group.setting("timeout").is_none() {
@@ -157,21 +156,6 @@ fn start(run: &Run<'_>, names: &[MachineName]) -> Result<(), Failure> {
         }
     }));
     Ok(run.context.cancel().check()?)
-}
-
-/// Removes a local machine if `create` was killed while the machine was joining the cluster. `create` does the same
-/// cleanup on Ctrl-C. Just repeating `create` would not work: it would replace the machine's kv member, but the machine
-/// kept booting after `create` was killed, and so is already running as the old member.
-fn undo_interrupted_entry(run: &Run<'_>, name: &MachineName) -> Result<(), Failure> {
-    let Some(record) = cluster::find(run.context, run.cluster)? else { return Ok(()) };
-    let was_joining =
-        record.is_bootstrapped() && record.members.get(name).is_some_and(|it| !it.founder && !it.complete);
-    if was_joining
-        && Machine::load(run.context, name).is_ok_and(|it| !it.record.is_complete() && it.switch().is_some())
-    {
-        rm::remove_confirmed(run.context, name)?;
-    }
-    Ok(())
 }
 
 fn join(run: &Run<'_>, name: &MachineName, role: Role) -> Result<(), Failure> {

@@ -1,6 +1,7 @@
 //! Decides from the flags of `create` whether and when a machine can join a cluster.
 
 use machine_cluster::plan::{Plan, decide_with_workers, majority};
+use machine_cluster::routing::Network;
 use machine_cluster::{cluster, discovery, routing};
 use machine_control::context::Context;
 use machine_control::failure::Failure;
@@ -31,7 +32,7 @@ pub(super) fn is_new(context: &Context, args: &Create) -> Result<bool, Failure> 
 /// Returns the machine's cluster if the machine has to join it after booting. That applies to a machine that is not on
 /// a switch, because its address is not known earlier.
 pub(super) fn to_join_after_boot(args: &Create, machine: &Machine) -> Option<MachineName> {
-    if machine.switch().is_none() { to_join(args, machine) } else { None }
+    if Network::of_machine(machine).assigns_addresses() { None } else { to_join(args, machine) }
 }
 
 /// Returns the address with which a machine joins its cluster after booting. Fails if the token or address list in
@@ -73,12 +74,14 @@ pub(super) fn check_network(context: &Context, args: &Create, machine: &Machine)
     if let Some(url) = args.swarm_discovery().filter(|url| discovery::is_served(context, url)) {
         discovery::check(context, url)?;
     }
-    let on_switch = machine.switch().is_some();
-    if !on_switch && let Some(url) = args.discovery() {
+    let network = Network::of_machine(machine);
+    if !network.assigns_addresses()
+        && let Some(url) = args.discovery()
+    {
         discovery::routed::check(context, name, url)?;
     }
     let cluster = cluster::find(context, name)?.unwrap_or_else(|| cluster::new(name));
-    routing::check(&cluster, machine, on_switch)
+    routing::check_on(&cluster, machine, network)
         .and_then(|()| routing::address_in(context, &cluster, machine, args.cluster_address).map(drop))
         .map_err(|failure| failure.code(Failure::CHECK_FAILED))
 }

@@ -5,17 +5,19 @@
 use std::net::Ipv4Addr;
 use std::time::Duration;
 
+use fleet_join::MemberRole;
 use machine_cluster::kv::Kv;
-use machine_cluster::{authority, cluster, keys};
+use machine_cluster::{authority, cluster, member};
 use machine_control::context::Context;
 use machine_control::failure::Failure;
 use machine_control::keys::login_keys;
-use machine_core::cluster::{Cluster, JOIN_UNIT, Member, Part, Proof, config};
+use machine_core::cluster::{Cluster, JOIN_UNIT, Member};
 use machine_core::ignition::{self, Identity, Keys};
 use machine_core::ports::ENGINE_PORT;
 use machine_pxe::{Host, Known, Mac};
 use machine_types::{EngineOptions, MachineName};
 use serde_json::Value;
+use swarm_node::joining::{Request, Way};
 
 /// The lifetime of an invitation. It is long enough for the slowest machine to get from fetching its config to joining
 /// the cluster.
@@ -27,11 +29,13 @@ pub(super) struct ClusterHost {
     cluster: MachineName,
     /// Whether the machines are on a real network, and not on the cluster's switch.
     is_on_lan: bool,
+    /// Whether every image that is served can perform a request to join, which images up to 0.5.0 cannot.
+    sends_requests: bool,
 }
 
 impl ClusterHost {
-    pub(super) fn new(context: Context, cluster: MachineName, is_on_lan: bool) -> Self {
-        Self { context, cluster, is_on_lan }
+    pub(super) fn new(context: Context, cluster: MachineName, is_on_lan: bool, sends_requests: bool) -> Self {
+        Self { context, cluster, is_on_lan, sends_requests }
     }
 
     fn admit(&self, known: &Known) -> Result<(MachineName, Ipv4Addr), Failure> {
@@ -59,10 +63,6 @@ impl ClusterHost {
         let login = login_keys(&self.context, &dir, &name)?;
         // The cluster's CA may have been rotated since the server started.
         authority::reach_manager(&self.context, &self.cluster);
-        let ca = {
-            let _lock = cluster::lock(&self.context, &self.cluster)?;
-            keys::cluster_keys(&self.context, &self.cluster)?.0
-        };
         let others: Vec<Ipv4Addr> =
             kept.others(&name).filter(|(_, it)| !it.worker).map(|(_, it)| it.address).collect();
         let names = [name.to_string(), address.to_string()];
@@ -82,18 +82,12 @@ impl ClusterHost {
             ssh_user: "core",
             ssh_authorized_key: &login.ssh_authorized_key,
         });
-        let worker = config(&Part {
-            name: &name,
-            address,
-            bootstrap: None,
-            token: &kept.token,
-            heartbeat_ms: 0,
-            metadata: &["provider=pxe".to_owned()],
-            others: &others,
-            ca: &ca.cert,
-            proof: Proof::Invited { token: &token },
-            authority: None,
-        });
+        let way = Way::Join { token, role: MemberRole::Worker };
+        let mut request = Request::new(id.simple().to_string(), name.to_string(), address, way);
+        request.managers = others;
+        request.metadata = vec!["provider=pxe".to_owned()];
+        let worker =
+            member::network_boot_config(&self.context, &self.cluster, &request, self.sends_requests)?;
         let parse = |value: &Value| {
             hostos_config::parse(value.to_string().as_bytes(), "the machine's config")
                 .map(|(config, _)| config)

@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 use hostos_api::Arch;
 use hostos_api::manifest::Flavor;
 use machine_cluster::kv::Kv;
-use machine_cluster::{cluster, routing, switch};
+use machine_cluster::{cluster, member, routing, switch};
 use machine_control::context::Context;
 use machine_control::failure::Failure;
 use machine_core::cluster::Cluster;
@@ -58,7 +58,7 @@ pub(super) fn serve(context: &Context, args: &Serve, stop: &AtomicBool) -> Resul
         }
         (Some(_), Err(failure)) => return Err(failure),
     };
-    let releases = releases(context, args, is_for_real_workers)?;
+    let (releases, sends_requests) = releases(context, args, is_for_real_workers)?;
     let server = args.listen.unwrap_or(in_network(&kept, HOST));
     let port = if args.listen.is_some() && args.http_port != 80 {
         format!(":{}", args.http_port)
@@ -75,7 +75,7 @@ pub(super) fn serve(context: &Context, args: &Serve, stop: &AtomicBool) -> Resul
         loaders: loader_dirs(context.store.root()),
         cmdline: args.cmdline.clone(),
     };
-    let host = ClusterHost::new(context.for_thread(), name.clone(), args.listen.is_some());
+    let host = ClusterHost::new(context.for_thread(), name.clone(), args.listen.is_some(), sends_requests);
     let mut site = BootServer::of_releases(config, groups, releases, Box::new(host));
     if args.listen.is_none() {
         site = site.holding(WAITING.into_iter().flatten().map(|last| in_network(&kept, last)).collect());
@@ -135,11 +135,7 @@ fn groups(args: &Serve) -> Result<Groups, Failure> {
 
 /// Returns the releases of the images that `--image` names. Without that flag, returns the default image, plus an image
 /// for each other architecture if the workstation already has one.
-fn releases(
-    context: &Context,
-    args: &Serve,
-    needs_metal: bool,
-) -> Result<BTreeMap<Arch, (Release, PathBuf)>, Failure> {
+fn releases(context: &Context, args: &Serve, needs_metal: bool) -> Result<(Releases, bool), Failure> {
     let mut images = image::one_of_each(context, &args.image)?;
     if images.is_empty() {
         let choose = if needs_metal { image::choose_metal } else { image::choose };
@@ -153,6 +149,7 @@ fn releases(
             }
         }
     }
+    let performs_requests = images.values().all(member::performs_requests);
     let mut releases = BTreeMap::new();
     for (arch, image) in images {
         if needs_metal && image.manifest.flavor != Flavor::Metal {
@@ -164,8 +161,11 @@ fn releases(
         let initramfs = machine_store::read(&image.initramfs())?.into();
         releases.insert(arch, (Release { kernel, initramfs, cmdline: image.manifest.cmdline }, image.dir));
     }
-    Ok(releases)
+    Ok((releases, performs_requests))
 }
+
+/// The release for each architecture, with its directory.
+type Releases = BTreeMap<Arch, (Release, PathBuf)>;
 
 fn in_network(kept: &Cluster, last: u8) -> Ipv4Addr {
     let [a, b, c, _] = kept.network.octets();

@@ -111,6 +111,7 @@ fn with_known_machines(context: &Context, name: &MachineName) -> Result<Report, 
     let needs_advice = !quorum.has_majority() && !reports.has_expired_certificate;
     let mut unfinished = machine_cluster::unfinished::problems(context, name, &kv);
     unfinished.extend(fleet.updates.problem(name));
+    unfinished.extend(fleet.updates.removal_problem());
     let mut kubernetes_problems = Vec::new();
     Ok(Report {
         quorum_advice: needs_advice.then(|| moved::advice(context, &quorum)),

@@ -4,6 +4,7 @@ use std::time::UNIX_EPOCH;
 
 use hostos_api::update::Overview;
 use machine_cluster::kv::Kv;
+use machine_cluster::removals::Removal;
 use machine_cluster::upgrades::Upgrade;
 use machine_control::failure::Failure;
 use machine_control::machine::Machine;
@@ -19,6 +20,7 @@ const OVERDUE: u64 = 15;
 pub(crate) struct Updates {
     overview: Overview,
     upgrade: Option<Upgrade>,
+    removal: Option<Removal>,
 }
 
 impl Updates {
@@ -27,7 +29,7 @@ impl Updates {
         let Some(response) = kv.updates()? else { return Ok(Self::default()) };
         let overview =
             serde_json::from_value(response).map_err(|error| Failure::because("invalid response", &error))?;
-        Ok(Self { overview, upgrade: kv.upgrade()? })
+        Ok(Self { overview, upgrade: kv.upgrade()?, removal: kv.removal()? })
     }
 
     /// Describes an upgrade that the cluster has not finished, with the commands that help.
@@ -48,6 +50,16 @@ impl Updates {
              follows it",
             step.name,
             upgrade.steps.len()
+        ))
+    }
+
+    /// Describes a removal of machines that the cluster has not finished.
+    pub(crate) fn removal_problem(&self) -> Option<String> {
+        let removal = self.removal.as_ref().filter(|removal| removal.is_running())?;
+        let activity = if removal.note.is_empty() { String::new() } else { format!(" ({})", removal.note) };
+        Some(format!(
+            "the cluster is removing {}{activity}: if that command was interrupted, repeat it to follow the removal",
+            removal.names()
         ))
     }
 

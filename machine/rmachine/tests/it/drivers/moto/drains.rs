@@ -44,7 +44,7 @@ fn every_kind_of_machine_is_drained_under_the_lock() {
     assert_idle(&cloud, "v v");
 
     let output = after_the_lock(&cloud, "rmachine rm -y v");
-    assert!(output.contains("it still runs web") && !output.contains("warning"), "{output}");
+    assert!(output.contains("`v` still runs web") && !output.contains("warning"), "{output}");
     cloud.eventually(&format!("test \"{NODES}\" = 'w w'"));
     assert_idle(&cloud, "w w");
 }

@@ -121,9 +121,7 @@ fn a_colleague_sees_and_finishes_a_rotation() {
 fn a_colleague_deletes_the_server_of_an_interrupted_removal() {
     let story = stories::REMOVE;
     let Some(cloud) = story.start() else { return };
-    assert!(
-        cloud.interrupt(story.command, Cut { signal: Signal::Interrupt, ..Cut::kill_at("members changed") })
-    );
+    assert!(cloud.interrupt(story.command, Cut::interrupt_at("phase=Removing")));
     let servers = "curl -sS -H 'Authorization: Bearer t' $HCLOUD_ENDPOINT/servers?name=c";
     cloud.prints(servers, "203.0.113.");
     cloud.prints("rmachine -s second status --cluster prod", "`c` was removed from cluster `prod`");
@@ -131,6 +129,20 @@ fn a_colleague_deletes_the_server_of_an_interrupted_removal() {
     assert!(!cloud.ok(servers).contains("203.0.113."));
     story.wait_for_outcome(&cloud, SECOND);
     cloud.ok("! rmachine kvctl get /_coreos.com/fleet/admin/machines | grep former");
+}
+
+#[test]
+#[ignore = "needs root: `cargo xtask test` provides for it"]
+fn a_machine_joins_and_leaves_although_the_commands_are_killed() {
+    let story = stories::CREATE;
+    let Some(cloud) = story.start() else { return };
+    assert!(cloud.interrupt(story.command, Cut::kill_at("request delivered")));
+    story.wait_for_outcome(&cloud, SECOND);
+    cloud.ok("rmachine -s second ssh c sudo test ! -e /var/lib/fleet/join.json");
+
+    stories::save_certificate(&cloud, "c");
+    assert!(cloud.interrupt(stories::REMOVE.command, Cut::kill_at("removal stored")));
+    stories::REMOVE.wait_for_outcome(&cloud, SECOND);
 }
 
 macro_rules! at_every_step {

@@ -23,7 +23,7 @@ fn save_token(cloud: &Cloud) {
     cloud.ok(SAVE_TOKEN);
 }
 
-fn save_certificate(cloud: &Cloud, machine: &str) {
+pub(super) fn save_certificate(cloud: &Cloud, machine: &str) {
     cloud.ok(&format!(
         "rmachine ssh {machine} sudo cat /var/lib/fleet/tls/cert.pem /var/lib/fleet/tls/key.pem > credentials/{machine}"
     ));

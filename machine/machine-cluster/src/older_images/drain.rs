@@ -1,11 +1,6 @@
-//! Moves the units, swarm tasks and pods off machines that leave their cluster for good. `rm`, `cluster leave` and
-//! `apply` all come here, whatever kind of machine they remove.
-//!
-//! The drain holds the [restart lock](crate::restart_lock), so that no update takes away the machines to which the
-//! workloads move. It does not use the drain that comes with the lock, which expects the machine back, and which is
-//! refused to a manager that the quorum needs.
+//! Drains machines from the workstation, for a cluster whose leader cannot perform a stored removal. The rules are those
+//! of `fleet_lock::removal`.
 
-use std::thread;
 use std::time::Duration;
 
 use machine_control::context::Context;
@@ -14,7 +9,7 @@ use machine_control::machine::Machine;
 use machine_control::progress::Printer;
 use machine_types::{MachineName, State};
 
-use crate::kv::{Kv, eventually};
+use crate::kv::{Kv, wait};
 use crate::restart_lock::RestartLock;
 use crate::{cluster, joined, kubernetes};
 
@@ -29,9 +24,6 @@ const POD_LIMIT: Duration = Duration::from_secs(300);
 /// The limit for pods in a forced removal. It is enough for pods with the default grace period.
 const FORCED_POD_LIMIT: Duration = Duration::from_secs(45);
 const STATE_TIMEOUT: Duration = Duration::from_secs(10);
-/// The pause between requests. It is not shorter because each request makes the server read the whole cluster's state,
-/// while the server's machine is busy starting tasks.
-const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The result of a drain after which the machines may leave.
 #[derive(Default)]
@@ -171,26 +163,4 @@ fn units_on(kv: &Kv, id: &str) -> Result<Vec<String>, Failure> {
     let units = kv.fleet("/units")?;
     let here = units["units"].as_array().into_iter().flatten().filter(|unit| unit["machineID"] == id);
     Ok(here.filter_map(|unit| unit["name"].as_str().map(str::to_owned)).collect())
-}
-
-/// Repeats a question about a drain until it succeeds or `limit` has passed. Shows the user what it waits for whenever
-/// that changes.
-pub(crate) fn wait<T>(
-    context: &Context,
-    printer: &Printer,
-    limit: Duration,
-    mut ask: impl FnMut() -> Result<T, Failure>,
-) -> Result<T, Failure> {
-    let mut shown = String::new();
-    eventually(context, limit, || {
-        if !shown.is_empty() {
-            thread::sleep(POLL_INTERVAL);
-        }
-        ask().inspect_err(|failure| {
-            if failure.message != shown {
-                shown.clone_from(&failure.message);
-                printer.step(&format!("waiting: {shown}"));
-            }
-        })
-    })
 }

@@ -1,6 +1,6 @@
 //! Replaces the store of managers that run release 0.5.0 or older, whose fleetd cannot perform a request. The
 //! workstation then performs the steps of [`swarm_node::restore::pending`] as shell commands, with the same corrected
-//! snapshot and the same files. Only this module sends shell text that changes a store.
+//! snapshot and the same files.
 //!
 //! An interruption can leave the store stopped. It loses nothing, and any administrator can repeat the command.
 
@@ -11,18 +11,18 @@ use machine_control::ssh;
 use machine_provision::{Shell, quote};
 use swarm_node::restore::{DIRECTORY, FORMER_VARIABLES, Request, SNAPSHOT_VARIABLE, Testimony, pending};
 
-use super::manager::Manager;
 use crate::daemons::run_as_root;
+use crate::replacement::Manager;
 
 /// The command that prints a snapshot of the data on disk, in base64. A new member has neither an identity nor a log
 /// until the other members have confirmed it, and then the snapshot from which it starts is printed.
-pub(super) const EXPORT: &str = r#"PATH=/opt/rmachine/bin:$PATH; file=; copy=$(mktemp -d /var/lib/kv-copy-XXXXXX) || exit
+pub(crate) const EXPORT: &str = r#"PATH=/opt/rmachine/bin:$PATH; file=; copy=$(mktemp -d /var/lib/kv-copy-XXXXXX) || exit
     ETCDCTL_API=2 kvctl backup --with-v3 --data-dir /var/lib/kv --backup-dir $copy/kv > /dev/null &&
         file=$copy/kv/restored/backup.db || test -e /var/lib/kv/member/identity.json ||
         file=$(sed -n s/^ETCD_INITIAL_SNAPSHOT=//p /etc/kv.env)
     test -n "$file" && base64 -w 0 $file; status=$?; rm -rf $copy; exit $status"#;
 
-pub(super) fn describe(shell: &Shell) -> Testimony {
+pub(crate) fn describe(shell: &Shell) -> Testimony {
     // The word separates the file from what login scripts print.
     Testimony::of(|file| {
         let command =
@@ -31,7 +31,7 @@ pub(super) fn describe(shell: &Shell) -> Testimony {
     })
 }
 
-pub(super) fn replace(
+pub(crate) fn replace(
     context: &Context,
     requests: &[(&Manager, Request)],
     snapshot: &[u8],
@@ -83,7 +83,7 @@ fn replace_command(request: &Request) -> String {
 }
 
 /// Deletes what the requests have left, once the new store serves.
-pub(super) fn finish(requests: &[(&Manager, Request)]) -> Result<(), Failure> {
+pub(crate) fn finish(requests: &[(&Manager, Request)]) -> Result<(), Failure> {
     for (manager, request) in requests {
         let mut command =
             format!("sed -i /^{SNAPSHOT_VARIABLE}=/d /etc/kv.env && sync && rm -f {DIRECTORY}/*.db");
