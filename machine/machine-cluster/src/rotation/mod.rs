@@ -13,6 +13,7 @@
 
 mod authorized_keys;
 mod engines;
+mod hand_over;
 mod journal;
 mod kubernetes;
 mod root;
@@ -20,6 +21,7 @@ mod ssh;
 
 use std::time::Duration;
 
+pub use hand_over::hand_over;
 use journal::Journal;
 use machine_control::confirm::{self, Answer};
 use machine_control::context::Context;

@@ -85,7 +85,8 @@ fn check_rotated(context: &Context, name: &MachineName, manager: &Manager) -> Re
     if own == der(&manager.ca)? {
         return Err(Failure::new(format!(
             "this storage path has the present keys of cluster `{name}`, and needs no login"
-        )));
+        ))
+        .hint(format!("`rmachine cluster hand-over {name}` exchanges them for a login")));
     }
     let members = cluster::load(context, name)?.members;
     if !members
@@ -99,6 +100,23 @@ fn check_rotated(context: &Context, name: &MachineName, manager: &Manager) -> Re
         .hint("log in under another name with --name"));
     }
     Ok(())
+}
+
+/// Gives a storage path that has the cluster's own keys a user's credential. The caller deletes the CA's key.
+pub(crate) fn enrol_in_place_of_keys(
+    context: &Context,
+    name: &MachineName,
+    token: &Token,
+) -> Result<(), Failure> {
+    let manager = Manager::find(&token.managers, &token.authority)?;
+    let _lock = cluster::lock(context, name)?;
+    manager.enrol(context, name, token).map(drop)
+}
+
+/// Returns the host of the first manager among `addresses` that has this CA.
+pub(super) fn find_manager(addresses: &[String], ca: &str) -> Result<String, Failure> {
+    let manager = Manager::find(addresses, &access_core::digest(&der(ca)?))?;
+    Ok(engine::host_and_port(&manager.at).unwrap_or_default().0.to_owned())
 }
 
 /// Gives this workstation's user new keys under the new CA after a rotation. The managers must already be signing with
@@ -178,7 +196,7 @@ impl Manager {
             let ca = canonical_pem(&reply.authority).map_err(failed)?;
             if access_core::digest(&der(&ca)?) != digest {
                 return Err(Failure::new(
-                    "it has another CA than the token names; after a rotation, ask for a new token",
+                    "it has another CA than the token or key names; after a rotation, ask for a new token",
                 ));
             }
             Ok(Self { at: at.clone(), id, ca })

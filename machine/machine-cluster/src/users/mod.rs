@@ -1,6 +1,7 @@
 //! Manages a cluster's users and audit log through a manager's fleetd. The access rules are in `access-core`.
 
 mod login;
+pub mod recovery_key;
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -11,6 +12,7 @@ pub use access_core::users::State;
 pub use access_core::wire::{Listed, NewUser, Token};
 use fleet_client::Request;
 use http::Method;
+pub(crate) use login::enrol_in_place_of_keys;
 pub use login::{enrol_again, log_in};
 use machine_control::context::Context;
 use machine_control::credential;

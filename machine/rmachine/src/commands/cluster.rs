@@ -52,10 +52,14 @@ enum Action {
     Token(Token),
     /// Manage the people and CI jobs that may use a cluster
     User(user::User),
-    /// Log in to a cluster with a user's token
+    /// Log in to a cluster with a user's token or the recovery key
     Login(login::Login),
     /// Delete this workstation's login to a cluster, which keeps running
     Logout(Name),
+    /// Save the key with which a new workstation takes over a cluster
+    RecoveryKey(login::RecoveryKey),
+    /// Exchange the creator's keys for the login of an ordinary administrator
+    HandOver(login::HandOver),
     /// Show the audit log of changes, logins and denied requests
     Audit(audit::Audit),
     /// Manage application certificates for the key-value store
@@ -204,6 +208,8 @@ pub(crate) fn run(context: &Context, args: &ClusterArgs) -> Result<ExitCode, Fai
         Action::User(args) => user::run(context, args),
         Action::Login(args) => login::run(context, args),
         Action::Logout(args) => login::log_out(context, &args.name),
+        Action::RecoveryKey(args) => login::save_recovery_key(context, args),
+        Action::HandOver(args) => login::hand_over(context, args),
         Action::Audit(args) => audit::run(context, args),
         Action::Cert(args) => cert::run(context, args),
         Action::Address(args) => address::run(context, args),
@@ -280,7 +286,11 @@ fn list(context: &Context, args: &Listing) -> Result<ExitCode, Failure> {
                 vec![
                     cluster.name.to_string(),
                     cluster.members.len().to_string(),
-                    if cluster.is_routed() { "routed".to_owned() } else { format!("{}/24", cluster.network) },
+                    if routing::Network::of(cluster).assigns_addresses() {
+                        format!("{}/24", cluster.network)
+                    } else {
+                        "routed".to_owned()
+                    },
                     discovery.to_owned(),
                 ]
             }));

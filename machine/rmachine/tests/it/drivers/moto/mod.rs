@@ -6,6 +6,7 @@ mod apply;
 mod backups;
 mod claims;
 mod computers;
+mod creator;
 mod database;
 mod deploy;
 mod drains;
