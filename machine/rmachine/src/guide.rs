@@ -154,6 +154,12 @@ pub(crate) const EXAMPLES: &[(&str, &str)] = &[
         "rmachine cluster cert issue demo db --prefix /service/db/
          rmachine cluster cert revoke demo db",
     ),
+    (
+        "cluster recovery-key",
+        "rmachine cluster recovery-key prod prod.key
+         rmachine cluster login --recovery-key prod.key    # on a new workstation",
+    ),
+    ("cluster hand-over", "rmachine cluster hand-over prod ann --recovery-key prod.key"),
     ("cluster address", "rmachine cluster address add home 192.168.1.50"),
     (
         "cluster port",
