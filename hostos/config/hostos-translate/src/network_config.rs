@@ -1,20 +1,35 @@
-//! Translates cloud-init's `network-config` into `.network` files for Ethernet links. It supports version 1, which
-//! Proxmox writes, and version 2.
+//! Translates cloud-init's `network-config` into `.network` and `.netdev` files. It supports version 1, which Proxmox
+//! writes, and version 2, which is netplan's.
 
 pub(crate) mod openstack;
+mod stack;
 
 use std::net::IpAddr;
 
 use hostos_config::Rejected;
 
+use self::stack::{Kind, Virtual};
 use crate::cloud_config::{MINOR, check_keys};
 use crate::output::Output;
 use crate::parse::{Format, Parsed, translate};
-use crate::yaml::{Node, Result};
+use crate::yaml::{Node, Place, Result};
 
 /// The default metric of the first link's static routes. It makes them win over routes from DHCP, whose metrics are
 /// above 100.
 const FIRST_METRIC: usize = 10;
+
+/// The keys of version 2 that every kind of link has.
+const COMMON_KEYS: [&str; 9] = [
+    "dhcp4",
+    "dhcp4-overrides",
+    "dhcp6",
+    "addresses",
+    "gateway4",
+    "gateway6",
+    "nameservers",
+    "routes",
+    "mtu",
+];
 
 /// The keys of netplan's `dhcp4-overrides`, each with networkd's name.
 const DHCP_OVERRIDES: [(&str, &str); 9] = [
@@ -32,7 +47,7 @@ const DHCP_OVERRIDES: [(&str, &str); 9] = [
 /// Translates a `network-config` into a config with one `.network` file for each link.
 ///
 /// # Errors
-/// Fails if the network config is invalid, or has bonds, bridges or VLANs.
+/// Fails if the network config is invalid, or has other links than cards, bonds, bridges and VLANs.
 pub fn parse_network_config(source: &[u8], name: &str) -> std::result::Result<Parsed, Rejected> {
     translate(source, name, Format::CloudConfig, |root| {
         let root = root.get("network").unwrap_or(&root);
@@ -43,22 +58,29 @@ pub fn parse_network_config(source: &[u8], name: &str) -> std::result::Result<Pa
             return Ok(out);
         }
         let version = root.require("version")?;
-        let links = match version.text()? {
+        let mut links = match version.text()? {
             "1" => version_1(&mut out, root)?,
             "2" => version_2(&mut out, root)?,
             other => return Err(version.at.error(format!("version {other} is not supported"))),
         };
-        for (index, (link, node)) in links.into_iter().enumerate() {
-            let path = format!("/etc/systemd/network/50-cloud-init-{index}.network");
-            out.add_file(&path, 0o644, link.text(index).as_bytes(), &node.at);
+        for upper in Vec::from_iter(links.iter().filter_map(|link| link.device.clone())) {
+            stack::attach(&upper, &mut links)?;
         }
+        links.iter().enumerate().for_each(|(index, link)| link.write(&mut out, "50-cloud-init", index));
         Ok(out)
     })
 }
 
-/// The lines of a `.network` file, by section.
+/// A link, with the lines of its `.network` file by section.
 #[derive(Default)]
-struct Link {
+struct Link<'n> {
+    /// The name by which other links of the config refer to this link.
+    id: String,
+    at: Place,
+    /// The bond, bridge or VLAN, unless the link is a card.
+    device: Option<Virtual<'n>>,
+    /// Whether the link belongs to a bond or bridge.
+    is_port: bool,
     matches: String,
     link: String,
     network: String,
@@ -70,7 +92,28 @@ struct Link {
     dhcp6: bool,
 }
 
-impl Link {
+impl<'n> Link<'n> {
+    fn card(id: &str, node: &Node, matches: String) -> Result<Self> {
+        let link = lines("MTUBytes", node.get("mtu"))?;
+        Ok(Self { id: id.to_owned(), at: node.at.clone(), matches, link, ..Self::default() })
+    }
+
+    fn of_virtual(id: &str, node: &Node, device: Virtual<'n>) -> Result<Self> {
+        let matches = format!("Name={}\n", device.name);
+        Ok(Self { device: Some(device), ..Self::card(id, node, matches)? })
+    }
+
+    /// Adds the link's files, whose names begin with `prefix`.
+    fn write(&self, out: &mut Output, prefix: &str, position: usize) {
+        let mut stem = format!("/etc/systemd/network/{prefix}-{position}");
+        if let Some(device) = &self.device {
+            // This name sorts before those of all cards, since a card's pattern such as `eth*` also matches `eth0.5`.
+            stem = format!("/etc/systemd/network/{prefix}-0-{}", device.name);
+            out.add_file(&format!("{stem}.netdev"), 0o644, device.netdev().as_bytes(), &self.at);
+        }
+        out.add_file(&format!("{stem}.network"), 0o644, self.text(position).as_bytes(), &self.at);
+    }
+
     /// Renders the `.network` file. `position` is the link's index. It is added to the default route metric, so that
     /// the routes of earlier links are preferred.
     fn text(&self, position: usize) -> String {
@@ -114,33 +157,59 @@ impl Link {
     }
 }
 
-fn version_1<'n>(out: &mut Output, root: &'n Node) -> Result<Vec<(Link, &'n Node)>> {
+fn version_1<'n>(out: &mut Output, root: &'n Node) -> Result<Vec<Link<'n>>> {
     let mut links = Vec::new();
     let mut resolver = String::new();
     for node in root.require("config")?.items()? {
-        match node.require("type")?.text()? {
-            "physical" => {
-                check_keys(out, node, &["type", "name", "mac_address", "mtu", "subnets"])?;
-                let matches = match node.get("mac_address") {
-                    Some(address) => lines("MACAddress", Some(address))?,
-                    None => lines("Name", Some(node.require("name")?))?,
-                };
-                let mut link = Link { matches, link: lines("MTUBytes", node.get("mtu"))?, ..Link::default() };
-                list(node, "subnets").into_iter().try_for_each(|it| subnet(out, &mut link, it))?;
-                links.push((link, node));
-            }
-            "nameserver" => {
-                check_keys(out, node, &["type", "address", "search"])?;
-                resolver += &(lines("DNS", node.get("address"))? + &lines("Domains", node.get("search"))?);
-            }
-            other => return Err(node.at.error(format!("the type `{other}` is not supported"))),
+        if node.require("type")?.text()? == "nameserver" {
+            check_keys(out, node, &["type", "address", "search"])?;
+            resolver += &(lines("DNS", node.get("address"))? + &lines("Domains", node.get("search"))?);
+            continue;
+        }
+        let mut link = link_1(out, node)?;
+        list(node, "subnets").into_iter().try_for_each(|it| subnet(out, &mut link, it))?;
+        links.push(link);
+    }
+    // A card needs no entry of its own to carry another link.
+    let devices = links.iter().filter_map(|link| link.device.as_ref());
+    for node in Vec::from_iter(devices.flat_map(|device| device.lower.clone())) {
+        let name = word(node)?;
+        if links.iter().all(|link| link.id != name) {
+            links.push(Link::card(name, node, format!("Name={name}\n"))?);
         }
     }
-    links.iter_mut().for_each(|(link, _)| link.network += &resolver);
+    links.iter_mut().for_each(|link| link.network += &resolver);
     Ok(links)
 }
 
-fn subnet(out: &mut Output, link: &mut Link, node: &Node) -> Result<()> {
+fn link_1<'n>(out: &mut Output, node: &'n Node) -> Result<Link<'n>> {
+    let common = ["type", "name", "mac_address", "mtu", "subnets"];
+    let (kind, keys) = match node.require("type")?.text()? {
+        "physical" => {
+            check_keys(out, node, &common)?;
+            let matches = match node.get("mac_address") {
+                Some(address) => lines("MACAddress", Some(address))?,
+                None => lines("Name", Some(node.require("name")?))?,
+            };
+            return Link::card(node.get("name").map_or(Ok(""), word)?, node, matches);
+        }
+        "bond" => (Kind::Bond, ["bond_interfaces", "params"]),
+        "bridge" => (Kind::Bridge, ["bridge_interfaces", "params"]),
+        "vlan" => (Kind::Vlan, ["vlan_link", "vlan_id"]),
+        other => return Err(node.at.error(format!("the type `{other}` is not supported"))),
+    };
+    check_keys(out, node, &[&common[..], &keys].concat())?;
+    let name = node.require("name")?.text()?;
+    let mut device = Virtual::new(kind, name, node, "mac_address", keys[0])?;
+    if kind == Kind::Vlan {
+        device.set_vlan_id(node.require("vlan_id")?)?;
+    } else if let Some(options) = node.get("params") {
+        options.entries()?.try_for_each(|(key, value)| device.set(out, key, value))?;
+    }
+    Link::of_virtual(name, node, device)
+}
+
+fn subnet(out: &mut Output, link: &mut Link<'_>, node: &Node) -> Result<()> {
     check_keys(
         out,
         node,
@@ -186,45 +255,59 @@ fn with_prefix(node: &Node, key: &str) -> Result<String> {
     Ok(format!("{address}/{length}"))
 }
 
-fn version_2<'n>(out: &mut Output, root: &'n Node) -> Result<Vec<(Link, &'n Node)>> {
-    let mut others = root.entries()?.filter(|(key, _)| !["version", "renderer", "ethernets"].contains(key));
-    if let Some((key, node)) = others.next() {
-        return Err(node.at.error(format!("`{key}` is not supported")));
+fn version_2<'n>(out: &mut Output, root: &'n Node) -> Result<Vec<Link<'n>>> {
+    let mut links = Vec::new();
+    for (key, section) in root.entries()? {
+        let kind = match key {
+            "version" | "renderer" => continue,
+            "ethernets" => None,
+            "bonds" => Some(Kind::Bond),
+            "bridges" => Some(Kind::Bridge),
+            "vlans" => Some(Kind::Vlan),
+            _ => return Err(section.at.error(format!("`{key}` is not supported"))),
+        };
+        for (id, node) in section.entries()? {
+            let mut link = match kind {
+                Some(kind) => virtual_2(out, kind, id, node)?,
+                None => ethernet(out, id, node)?,
+            };
+            addressing(out, &mut link, node)?;
+            links.push(link);
+        }
     }
-    let Some(ethernets) = root.get("ethernets") else { return Ok(Vec::new()) };
-    ethernets.entries()?.map(|(name, node)| Ok((ethernet(out, name, node)?, node))).collect()
+    Ok(links)
 }
 
-fn ethernet(out: &mut Output, name: &str, node: &Node) -> Result<Link> {
-    let known = [
-        "match",
-        "dhcp4",
-        "dhcp4-overrides",
-        "dhcp6",
-        "addresses",
-        "gateway4",
-        "gateway6",
-        "nameservers",
-        "routes",
-        "mtu",
-    ];
-    check_keys(out, node, &known)?;
-    let flag = |key| node.get(key).map_or(Ok(false), Node::boolean);
-    let mut link = Link {
-        link: lines("MTUBytes", node.get("mtu"))?,
-        network: lines("Address", node.get("addresses"))?,
-        dhcp4: flag("dhcp4")?,
-        dhcp6: flag("dhcp6")?,
-        ..Link::default()
-    };
-    if let Some(matches) = node.get("match") {
-        check_keys(out, matches, &["macaddress", "name", "driver"])?;
-        for (key, setting) in [("macaddress", "MACAddress"), ("name", "Name"), ("driver", "Driver")] {
-            link.matches += &lines(setting, matches.get(key))?;
-        }
-    } else {
-        link.matches = format!("Name={name}\n");
+fn ethernet<'n>(out: &mut Output, id: &str, node: &Node) -> Result<Link<'n>> {
+    check_keys(out, node, &[&COMMON_KEYS[..], &["match"]].concat())?;
+    let Some(conditions) = node.get("match") else { return Link::card(id, node, format!("Name={id}\n")) };
+    check_keys(out, conditions, &["macaddress", "name", "driver"])?;
+    let mut matches = String::new();
+    for (key, setting) in [("macaddress", "MACAddress"), ("name", "Name"), ("driver", "Driver")] {
+        matches += &lines(setting, conditions.get(key))?;
     }
+    Link::card(id, node, matches)
+}
+
+fn virtual_2<'n>(out: &mut Output, kind: Kind, id: &str, node: &'n Node) -> Result<Link<'n>> {
+    let keys = if kind == Kind::Vlan { ["link", "id"] } else { ["interfaces", "parameters"] };
+    check_keys(out, node, &[&COMMON_KEYS[..], &keys, &["macaddress"]].concat())?;
+    let mut device = Virtual::new(kind, id, node, "macaddress", keys[0])?;
+    if kind == Kind::Vlan {
+        device.set_vlan_id(node.require("id")?)?;
+    } else if let Some(options) = node.get("parameters") {
+        options.entries()?.try_for_each(|(key, value)| device.set(out, key, value))?;
+        device.default_to_stp();
+    }
+    Link::of_virtual(id, node, device)
+}
+
+/// Reads the settings of version 2 that every kind of link has.
+fn addressing(out: &mut Output, link: &mut Link<'_>, node: &Node) -> Result<()> {
+    let flag = |key| node.get(key).map_or(Ok(false), Node::boolean);
+    link.network += &lines("Address", node.get("addresses"))?;
+    link.dhcp4 = flag("dhcp4")?;
+    link.dhcp6 = flag("dhcp6")?;
     if let Some(overrides) = node.get("dhcp4-overrides") {
         check_keys(out, overrides, &DHCP_OVERRIDES.map(|(key, _)| key))?;
         for (key, setting) in DHCP_OVERRIDES {
@@ -243,7 +326,7 @@ fn ethernet(out: &mut Output, name: &str, node: &Node) -> Result<Link> {
         check_keys(out, route, &["to", "via", "metric", "on-link"])?;
         link.route(Some(word(route.require("to")?)?), route.get("via"), route.get("metric"))?;
     }
-    Ok(link)
+    Ok(())
 }
 
 fn list<'n>(node: &'n Node, key: &str) -> Vec<&'n Node> {

@@ -1,56 +1,80 @@
-//! Translates OpenStack's `network_data.json` into `.network` files for Ethernet links.
+//! Translates OpenStack's `network_data.json` into `.network` and `.netdev` files.
 //!
-//! The cloud writes this file, so unknown keys cause no warning.
+//! The cloud writes this file, so unknown keys cause no warning, except for the options of a bond.
 
-use hostos_config::Rejected;
+use hostos_config::{Diagnostic, Rejected};
 
+use super::stack::{self, Kind, Virtual};
 use super::{Link, lines, list, with_prefix};
 use crate::cloud_config::MINOR;
 use crate::output::Output;
 use crate::parse::{Format, Parsed, translate};
-use crate::yaml::{Node, Result};
+use crate::yaml::{Node, Place, Result};
 
-/// Translates network data into a config with one `.network` file for each link that is in a network. The names of
-/// these files sort after the names of a user's files.
+/// Translates network data into a config with one `.network` file for each link that is in a network, or that carries
+/// another link. The names of these files sort after the names of a user's files.
 ///
 /// # Errors
-/// Fails if the source is not JSON. An invalid link, a bond or a VLAN is only a warning.
+/// Fails if the source is not JSON. An invalid link is only a warning.
 pub fn parse_network_data(source: &[u8], name: &str) -> std::result::Result<Parsed, Rejected> {
     translate(source, name, Format::CloudConfig, |root| {
         let mut out = Output::new(MINOR);
+        let mut links = Vec::new();
+        let mut positions = Vec::new();
         for (index, node) in list(&root, "links").into_iter().enumerate() {
-            match link(&root, node) {
-                Ok(Some(link)) => {
-                    let text = link.text(index);
-                    let path = format!("/etc/systemd/network/zz-cloud-{index}.network");
-                    out.add_file(&path, 0o644, text.as_bytes(), &node.at);
+            match link(&mut out, &root, node, &links) {
+                Ok(link) => {
+                    links.push(link);
+                    positions.push(index);
                 }
-                Ok(None) => {}
-                Err(error) => {
-                    out.warnings.push(node.at.warning(format!("this link is skipped: {}", error.message)))
-                }
+                Err(error) => skip(&mut out, &node.at, &error),
+            }
+        }
+        for index in 0..links.len() {
+            let Some(upper) = links[index].device.clone() else { continue };
+            if let Err(error) = stack::attach(&upper, &mut links) {
+                skip(&mut out, &links[index].at, &error);
+                links[index] = Link::default();
+            }
+        }
+        for (link, position) in links.iter().zip(positions) {
+            if link.dhcp4 || !link.network.is_empty() {
+                link.write(&mut out, "zz-cloud", position);
             }
         }
         Ok(out)
     })
 }
 
-fn link(root: &Node, node: &Node) -> Result<Option<Link>> {
-    // All other types, even `bridge`, describe the hypervisor's end of a card.
-    if has(node, "type", "bond") || has(node, "type", "vlan") {
-        return Err(node.at.error("bonds and VLANs are not supported"));
-    }
+fn skip(out: &mut Output, at: &Place, error: &Diagnostic) {
+    out.warnings.push(at.warning(format!("this link is skipped: {}", error.message)));
+}
+
+fn link<'n>(out: &mut Output, root: &Node, node: &'n Node, earlier: &[Link<'_>]) -> Result<Link<'n>> {
     let id = node.require("id")?.text()?;
+    let mut link = if has(node, "type", "bond") {
+        let name = free_name((0..).map(|number| format!("bond{number}")), earlier);
+        let mut bond = Virtual::new(Kind::Bond, &name, node, "ethernet_mac_address", "bond_links")?;
+        let mut options = node.entries()?.filter(|(key, _)| key.starts_with("bond") && *key != "bond_links");
+        options.try_for_each(|(key, value)| bond.set(out, key, value))?;
+        Link::of_virtual(id, node, bond)?
+    } else if has(node, "type", "vlan") {
+        let tag = node.require("vlan_id")?;
+        let plain = format!("vlan{}", stack::vlan_id(tag)?);
+        let numbered = (1..).map(|number| format!("{plain}-{number}"));
+        let name = free_name([plain.clone()].into_iter().chain(numbered), earlier);
+        let mut vlan = Virtual::new(Kind::Vlan, &name, node, "vlan_mac_address", "vlan_link")?;
+        vlan.set_vlan_id(tag)?;
+        Link::of_virtual(id, node, vlan)?
+    } else {
+        // All other types, even `bridge`, describe the hypervisor's end of a card.
+        Link::card(id, node, lines("MACAddress", Some(node.require("ethernet_mac_address")?))?)?
+    };
     let mut networks = list(root, "networks");
     networks.retain(|network| has(network, "link", id));
     if networks.is_empty() {
-        return Ok(None);
+        return Ok(link);
     }
-    let mut link = Link {
-        matches: lines("MACAddress", Some(node.require("ethernet_mac_address")?))?,
-        link: lines("MTUBytes", node.get("mtu"))?,
-        ..Link::default()
-    };
     for network in &networks {
         add_network(&mut link, network)?;
     }
@@ -61,10 +85,17 @@ fn link(root: &Node, node: &Node) -> Result<Option<Link>> {
             link.network += &line;
         }
     }
-    Ok(Some(link))
+    Ok(link)
 }
 
-fn add_network(link: &mut Link, network: &Node) -> Result<()> {
+/// Returns the first name that no link has yet. The ids of links are too long to serve as names.
+fn free_name(mut names: impl Iterator<Item = String>, links: &[Link<'_>]) -> String {
+    let is_taken =
+        |name: &String| links.iter().flat_map(|link| &link.device).any(|device| device.name == *name);
+    names.find(|name| !is_taken(name)).unwrap_or_default()
+}
+
+fn add_network(link: &mut Link<'_>, network: &Node) -> Result<()> {
     match network.require("type")?.text()? {
         "ipv4_dhcp" => link.dhcp4 = true,
         "ipv6_dhcp" | "ipv6_dhcpv6-stateful" => {
