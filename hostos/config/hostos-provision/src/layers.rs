@@ -74,8 +74,8 @@ impl Drive {
         ];
         let name = parts.into_iter().flatten().next()?.name.clone();
         let mut skipped = Vec::new();
-        if let Some(script) = self.vendor_data.take_if(|data| is_script_or_archive(&data.bytes)) {
-            skipped.push(skip(&script, "scripts and MIME archives are not supported"));
+        if let Some(script) = self.vendor_data.take_if(|data| data.bytes.starts_with(b"#!")) {
+            skipped.push(skip(&script, "scripts are not supported"));
         }
         let mut read = |source: Option<Source>, parse: fn(&[u8], &str) -> Result<Parsed, Rejected>| {
             let source = source?;
@@ -114,10 +114,6 @@ fn read_drive<const N: usize>(
     Ok(Some(std::array::from_fn(|_| {
         files.next().flatten().filter(|file| !file.bytes.trim_ascii().is_empty())
     })))
-}
-
-fn is_script_or_archive(bytes: &[u8]) -> bool {
-    ["#!", "Content-Type:", "MIME-Version:"].iter().any(|start| bytes.starts_with(start.as_bytes()))
 }
 
 fn skip(source: &Source, reason: &str) -> Diagnostic {
@@ -301,7 +297,7 @@ mod tests {
     fn unusable_parts_of_the_provider_become_warnings() {
         let drive = Drive {
             meta_data: source("meta-data", "{"),
-            network_config: source("network-config", "version: 2\nbonds: {bond0: {}}"),
+            network_config: source("network-config", "version: 2\nwifis: {wlan0: {}}"),
             network_data: source("network_data.json", "{\"links\": ["),
             vendor_data: source("vendor-data", "#!/bin/sh\necho provider\n"),
             user_data: source("user-data", "#cloud-config\nhostname: web"),
@@ -309,6 +305,22 @@ mod tests {
         let loaded = drive.layers(None).unwrap().load().unwrap();
         assert_eq!(loaded.warnings.len(), 4, "{:?}", loaded.warnings);
         assert_eq!(loaded.config.storage.files[0].path, "/etc/hostname");
+    }
+
+    #[test]
+    fn an_archive_adds_to_the_boot_disk_and_one_of_scripts_is_left_out() {
+        let archive =
+            |part: &str| format!("Content-Type: multipart/mixed; boundary=b\n\n--b\n\n{part}\n--b--\n");
+        let drive = Drive {
+            vendor_data: source("vendor-data", &archive("#!/bin/sh")),
+            user_data: source("user-data", &archive("#cloud-config\nhostname: web")),
+            ..Drive::default()
+        };
+        assert!(!drive.has_whole_config());
+        let loaded = drive.layers(None).unwrap().without_unavailable_vendor_data().unwrap().load().unwrap();
+        assert_eq!(loaded.config.storage.files[0].path, "/etc/hostname");
+        let warning = &loaded.warnings[0].message;
+        assert!(warning.contains("vendor-data is skipped") && warning.contains("a script"), "{warning}");
     }
 
     #[test]

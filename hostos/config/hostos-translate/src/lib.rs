@@ -1,4 +1,4 @@
-//! Reads a config in any format that machines accept: Ignition, Butane or `#cloud-config`.
+//! Reads a config in any format that machines accept: Ignition, Butane, or `#cloud-config` alone or in a MIME archive.
 //!
 //! YAML is translated to Ignition JSON, which `hostos-config` then validates. The translation records where each value
 //! came from, so that every diagnostic names a line of the original. Nothing here reads a disk: local files come
@@ -10,6 +10,7 @@ mod content;
 mod files;
 mod indentation;
 mod instance;
+mod mime;
 mod network_config;
 mod output;
 mod parse;

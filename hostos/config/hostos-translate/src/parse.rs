@@ -1,11 +1,13 @@
 //! Recognizes a config's format, translates it, and validates the result.
 
+use std::borrow::Cow;
+
 use hostos_config::{Config, Diagnostic, Rejected};
 
 use crate::files::Files;
 use crate::output::{Origins, Output};
 use crate::yaml::{self, Node, Place};
-use crate::{butane, cloud_config, content};
+use crate::{butane, cloud_config, content, mime};
 
 /// The maximum size of a YAML config in bytes, and the maximum total size of the local files that it includes.
 pub const MAX_SIZE: usize = 32 << 20;
@@ -18,7 +20,7 @@ pub enum Format {
     Ignition,
     /// Butane YAML.
     Butane,
-    /// YAML that begins with `#cloud-config`.
+    /// YAML that begins with `#cloud-config`, or a MIME archive of such files.
     CloudConfig,
 }
 
@@ -51,6 +53,9 @@ pub(crate) fn parse_with(
     let plain = content::is_gzip(source).then(|| content::gunzip(source, &Place::default())).transpose();
     let plain = plain.map_err(|error| reject(error, name))?;
     let source = plain.as_deref().unwrap_or(source);
+    if let Some(archive) = archive(source) {
+        return validate(cloud_config::archive::translate(&archive), name, Format::CloudConfig);
+    }
     match Format::of(source) {
         Format::Ignition => {
             let (config, warnings) = hostos_config::parse(source, name)?;
@@ -61,6 +66,16 @@ pub(crate) fn parse_with(
     }
 }
 
+/// Returns the source if it is a MIME archive. One that is text is converted to UTF-8, and one with binary parts is not.
+fn archive(source: &[u8]) -> Option<Cow<'_, [u8]>> {
+    let plain = match text_input::decode(source) {
+        Ok(Cow::Borrowed(text)) => Cow::Borrowed(text.as_bytes()),
+        Ok(Cow::Owned(text)) => Cow::Owned(text.into_bytes()),
+        Err(_) => Cow::Borrowed(source),
+    };
+    mime::is_archive(&plain).then_some(plain)
+}
+
 /// Reads YAML, has `convert` translate it, and validates the result.
 pub(crate) fn translate(
     source: &[u8],
@@ -68,8 +83,11 @@ pub(crate) fn translate(
     format: Format,
     convert: impl FnOnce(Node) -> yaml::Result<Output>,
 ) -> Result<Parsed, Rejected> {
-    let Output { json, origins, warnings } =
-        read(source).and_then(convert).map_err(|error| reject(error, name))?;
+    validate(read(source).and_then(convert), name, format)
+}
+
+fn validate(translation: yaml::Result<Output>, name: &str, format: Format) -> Result<Parsed, Rejected> {
+    let Output { json, origins, warnings } = translation.map_err(|error| reject(error, name))?;
     let all = |found: Vec<Diagnostic>| {
         let own = warnings.into_iter().map(|warning| in_file(warning, name));
         let mut all: Vec<_> = own.chain(found.into_iter().map(|it| origins.locate(it))).collect();
@@ -85,7 +103,7 @@ pub(crate) fn translate(
     }
 }
 
-fn read(source: &[u8]) -> yaml::Result<Node> {
+pub(crate) fn read(source: &[u8]) -> yaml::Result<Node> {
     if source.len() > MAX_SIZE {
         return Err(Place::default().error(format!("the config has more than {} MiB", MAX_SIZE >> 20)));
     }
@@ -106,9 +124,16 @@ fn in_file(diagnostic: Diagnostic, name: &str) -> Diagnostic {
 }
 
 impl Format {
-    /// Detects a config's format. Unrecognised text counts as Ignition, whose parser explains what is wrong.
+    /// Detects the format of a config, which may be compressed. Unrecognised text counts as Ignition, whose parser
+    /// explains what is wrong.
     #[must_use]
     pub fn of(source: &[u8]) -> Self {
+        let plain = content::is_gzip(source).then(|| content::gunzip(source, &Place::default()));
+        let plain = plain.and_then(Result::ok);
+        let source = plain.as_deref().unwrap_or(source);
+        if archive(source).is_some() {
+            return Self::CloudConfig;
+        }
         let text = text_input::decode(source).unwrap_or_else(|_| String::from_utf8_lossy(source));
         // YAML also ends a line at a carriage return alone.
         let text = text.replace('\r', "\n");
@@ -128,10 +153,7 @@ impl Format {
             if is_butane { Self::Butane } else { Self::Ignition }
         } else if comments.any(|line| line == "#cloud-config") {
             Self::CloudConfig
-        } else if !text.starts_with("#!")
-            && !text.starts_with("Content-Type:")
-            && text.lines().any(is_section)
-        {
+        } else if !text.starts_with("#!") && text.lines().any(is_section) {
             Self::Butane
         } else {
             Self::Ignition

@@ -327,6 +327,24 @@ impl Node {
         }
     }
 
+    /// Changes the position of this value and of all values below it.
+    pub(crate) fn relocate(&mut self, change: &impl Fn(&mut Place)) {
+        change(&mut self.at);
+        match &mut self.value {
+            Value::List(items) => items.iter_mut().for_each(|item| item.relocate(change)),
+            Value::Map(entries) => entries.iter_mut().for_each(|(_, node)| node.relocate(change)),
+            Value::Null | Value::Scalar(..) => {}
+        }
+    }
+
+    pub(crate) fn entries_mut(&mut self) -> Option<&mut Vec<(String, Node)>> {
+        if let Value::Map(entries) = &mut self.value { Some(entries) } else { None }
+    }
+
+    pub(crate) fn items_mut(&mut self) -> Option<&mut Vec<Node>> {
+        if let Value::List(items) = &mut self.value { Some(items) } else { None }
+    }
+
     /// Creates the error for a value of the wrong type. The message omits the value, which may be a secret.
     fn mismatch(&self, expected: &str) -> Diagnostic {
         let found = match self.value {

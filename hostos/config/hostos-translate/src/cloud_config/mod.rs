@@ -4,6 +4,7 @@
 //! Like any config, a cloud-config is applied once. An unsupported key causes a warning, or an error if ignoring it
 //! would make the machine store data in the wrong place.
 
+pub(crate) mod archive;
 mod units;
 pub(crate) mod users;
 mod write_files;

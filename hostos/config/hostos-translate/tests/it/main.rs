@@ -8,7 +8,7 @@ use std::io::{self, Read as _, Write as _};
 
 use hostos_config::{Diagnostic, Rejected, data_url};
 use hostos_translate::{
-    Entry, Files, NoFiles, Parsed, parse, parse_meta_data, parse_network_config, parse_network_data,
+    Entry, Files, Format, NoFiles, Parsed, parse, parse_meta_data, parse_network_config, parse_network_data,
 };
 use serde_json::Value;
 
@@ -59,6 +59,35 @@ fn butane() {
 #[test]
 fn cloud_config() {
     check("cloud-config", |source, name| parse(source, name, &NoFiles));
+}
+
+/// Python's `email` wrote the first four archives, and cloud-init 25.1 merges them to the same settings.
+#[test]
+fn archive() {
+    check("archive", |source, name| parse(source, name, &NoFiles));
+}
+
+#[test]
+fn an_archive_may_be_compressed_and_have_binary_parts() {
+    let gzip = |bytes: &[u8]| {
+        let mut encoder = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
+        encoder.write_all(bytes).unwrap();
+        encoder.finish().unwrap()
+    };
+    let plain = b"#cloud-config\nhostname: web\n";
+    let head =
+        b"Content-Type: multipart/mixed; boundary=b\r\n\r\n--b\r\nContent-Type: application/gzip\r\n\r\n";
+    let archive = [&head[..], &gzip(plain), b"\r\n--b--\r\n"].concat();
+    for source in [gzip(&archive), gzip(plain), archive] {
+        assert_eq!(Format::of(&source), Format::CloudConfig);
+        assert_eq!(
+            parse(&source, "c", &NoFiles).unwrap().config,
+            parse(plain, "c", &NoFiles).unwrap().config
+        );
+    }
+    let nested: String =
+        (0..20).map(|n| format!("Content-Type: multipart/mixed; boundary={n}\n\n--{n}\n")).collect();
+    assert!(parse(nested.as_bytes(), "c", &NoFiles).unwrap_err().to_string().contains("8 levels"));
 }
 
 #[test]
@@ -142,7 +171,7 @@ fn large_contents_are_compressed_except_the_engines() {
 
 #[test]
 fn no_prefix_of_a_case_panics() {
-    for file in ["butane", "cloud-config"] {
+    for file in ["archive", "butane", "cloud-config"] {
         for (_, config, _) in cases(&std::fs::read_to_string(path(file)).unwrap()) {
             (0..config.len()).step_by(7).for_each(|end| drop(parse(&config.as_bytes()[..end], "c", &Local)));
         }
