@@ -282,7 +282,14 @@ impl Task<'_> {
                     greet(prefix.address, router);
                 }
                 let online = Online { link: link.clone(), address: prefix.address, prefix: prefix.bits };
-                self.shared.report(self.plan, LinkEvent::Online(online));
+                let is_leased = self.plan.file.addresses.iter().all(|own| own.prefix != prefix);
+                let is_single = prefix.address.is_ipv4() && prefix.bits == 32;
+                let event = if is_leased && is_single && router.is_none() {
+                    LinkEvent::Private(self.plan.link.index, online)
+                } else {
+                    LinkEvent::Online(online)
+                };
+                self.shared.report(self.plan, event);
             }
             Action::NoCarrier => {
                 self.shared.report_problem(self.plan, NetworkUpError::NoCarrier(link.clone()))

@@ -40,8 +40,8 @@ use self::learned::{Facts, Learned, Source};
 use self::link::Shared;
 use self::running::Running;
 
-/// How much longer to wait for a lease once a router has provided an IPv6 address.
-const LEASE_AFTER_IPV6: Duration = Duration::from_secs(10);
+/// How much longer to wait for a lease once the machine has an address that serves only as a fallback.
+const LEASE_AFTER_FALLBACK: Duration = Duration::from_secs(10);
 
 /// A placeholder link index that no real link has. If a machine has no network card, the error `NoLink` is reported for
 /// this index. Waiting for the network then fails with that error.
@@ -98,6 +98,8 @@ pub struct Online {
 /// An event that a link's task reports.
 pub(crate) enum LinkEvent {
     Online(Online),
+    /// The link with this index has leased a single IPv4 address without a gateway, as in a cloud's private network.
+    Private(u32, Online),
     /// The link with this index has no address, and keeps trying.
     Problem(u32, NetworkUpError),
 }
@@ -113,7 +115,8 @@ pub struct Network {
     hopes: BTreeSet<u32>,
     /// Links that request a lease.
     leased: BTreeSet<String>,
-    /// The IPv6 address of a link that is still waiting for its DHCPv4 lease. It is used if no lease arrives in time.
+    /// A private network's address, or the IPv6 address of a link that is still waiting for its DHCPv4 lease. It is
+    /// used if no other lease arrives in time.
     fallback: Option<Online>,
     warnings: Vec<String>,
     running: Arc<Mutex<Running>>,
@@ -230,10 +233,16 @@ impl Network {
                 Ok(Some(LinkEvent::Online(online)))
                     if online.address.is_ipv6() && self.leased.contains(&online.link) =>
                 {
-                    end = end.min(Instant::now() + LEASE_AFTER_IPV6);
+                    end = end.min(Instant::now() + LEASE_AFTER_FALLBACK);
                     self.fallback.get_or_insert(online);
                 }
                 Ok(Some(LinkEvent::Online(online))) => self.online = Some(online),
+                // Otherwise the machine's address would depend on which server answers first at this boot.
+                Ok(Some(LinkEvent::Private(index, online))) => {
+                    end = end.min(Instant::now() + LEASE_AFTER_FALLBACK);
+                    self.hopes.remove(&index);
+                    self.fallback = Some(online);
+                }
                 Ok(Some(LinkEvent::Problem(index, error))) => {
                     self.hopes.remove(&index);
                     problem = Some(error);
@@ -276,7 +285,7 @@ impl Network {
 
     async fn next_online(&mut self) -> Online {
         while let Some(event) = self.news.recv().await {
-            if let LinkEvent::Online(online) = event {
+            if let LinkEvent::Online(online) | LinkEvent::Private(_, online) = event {
                 return online;
             }
         }

@@ -4,6 +4,8 @@
 use std::fs;
 use std::time::Duration;
 
+use hostos_net::{Configuration, Network, NetworkPaths};
+
 use crate::site::{Client, LIMIT, add_card, dhcpd, dnsmasq, enter, move_cable, ours, radvd, sh, shows};
 
 macro_rules! for_both_clients {
@@ -207,6 +209,31 @@ fn the_kernel_command_line_sets_up_a_card_without_a_server() {
     assert_eq!(sh("cat /run/resolv.conf /run/hostname"), "nameserver 10.1.0.53\nvps");
     sh("ip link set card0 down; ip link set card0 up");
     shows(&state, &all, &[]);
+}
+
+#[test]
+fn slow_a_private_networks_lease_is_the_machines_address_only_without_another() {
+    enter();
+    add_card(0);
+    add_card(1);
+    sh("ip -n lan link set port1 master br2");
+    let _server = dnsmasq(
+        "dhcp-range=set:public,10.1.0.50,10.1.0.50\ndhcp-reply-delay=tag:public,1\n\
+         dhcp-range=set:private,10.2.0.50,10.2.0.50\ndhcp-option=tag:private,option:netmask,255.255.255.255\n\
+         dhcp-option=tag:private,option:classless-static-route,10.2.0.1/32,0.0.0.0,10.2.0.0/16,10.2.0.1\n",
+    );
+    let address_with = |command_line: &str| {
+        let mut configuration = Configuration::default();
+        configuration.add_command_line(command_line);
+        let paths = NetworkPaths { leases: "/run/leases".into(), resolv_conf: "/run/resolv.conf".into() };
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
+        let up =
+            async { Network::bring_up(&configuration, &paths, LIMIT).await.map(|it| it.online().cloned()) };
+        runtime.block_on(up).expect("it comes up").expect("an address").address.to_string()
+    };
+    assert_eq!(address_with("ip=card1:dhcp"), "10.2.0.50");
+    shows("ip route", &["10.2.0.0/16 via 10.2.0.1"], &["default"]);
+    assert_eq!(address_with("ip=card0:dhcp ip=card1:dhcp"), "10.1.0.50");
 }
 
 #[test]
