@@ -39,10 +39,22 @@ fn describe(name: String) -> Card {
     card.mac = text(if own.exists() { own } else { directory.join("address") });
     card.driver = driver.file_name().unwrap_or_default().to_string_lossy().into_owned();
     card.connected = text(directory.join("carrier")) == "1";
-    card.addresses = addresses(&name);
+    card.addresses = with_upper_links(&directory).iter().flat_map(|link| addresses(link)).collect();
     card.wake_on_lan = wake_on_lan::is_supported(&name);
     card.name = name;
     card
+}
+
+/// Returns the name of the link at `directory`, and those of the bonds, bridges and VLANs that are stacked on it. They
+/// have the addresses that a card is reached by. The kernel allows no cycle among them.
+fn with_upper_links(directory: &Path) -> Vec<String> {
+    let mut names = Vec::from_iter(directory.file_name().map(|name| name.to_string_lossy().into_owned()));
+    for entry in fs::read_dir(directory).into_iter().flatten().flatten() {
+        if let Some(upper) = entry.file_name().to_string_lossy().strip_prefix("upper_") {
+            names.extend(with_upper_links(&directory.with_file_name(upper)));
+        }
+    }
+    names
 }
 
 fn addresses(name: &str) -> Vec<String> {
@@ -58,6 +70,18 @@ fn addresses(name: &str) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_card_is_reached_by_the_vlan_on_its_bond() {
+        let class = tempfile::tempdir().unwrap();
+        for path in
+            ["eth0", "eth1/upper_bond0", "bond0/lower_eth1", "bond0/upper_bond0.20", "bond0.20/lower_bond0"]
+        {
+            fs::create_dir_all(class.path().join(path)).unwrap();
+        }
+        assert_eq!(with_upper_links(&class.path().join("eth0")), ["eth0"]);
+        assert_eq!(with_upper_links(&class.path().join("eth1")), ["eth1", "bond0", "bond0.20"]);
+    }
 
     #[test]
     fn a_card_faces_the_hosts_of_its_networks() {
