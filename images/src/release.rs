@@ -313,6 +313,7 @@ fn assemble(
             boot_disk::GUEST_AGENT_FEATURE.to_owned(),
             sleep_core::FEATURE.to_owned(),
             install_api::IMAGE_FEATURE.to_owned(),
+            install_api::DELETION_FEATURE.to_owned(),
             takeover::IMAGE_FEATURE.to_owned(),
             cluster_core::joining::IMAGE_FEATURE.to_owned(),
         ],

@@ -51,6 +51,7 @@ impl Site {
         here.rmachine(&[
             "image",
             "installer",
+            "--delete-karg=noreplace-smp",
             "--image",
             &Release::metal()?.dir().to_string_lossy(),
             &iso.to_string_lossy(),
@@ -139,12 +140,15 @@ fn bios_installs_from_a_stick_and_is_reset_and_erased() -> Result<()> {
             && hardware.firmware == Firmware::Bios
             && hardware.disks[1].is_named("virtio-disk0")
     );
+    ensure!(!site.run("cat /proc/cmdline")?.contains(" noreplace-smp"));
     site.run("test -c /dev/watchdog0 && ! grep /dev/vd /proc/mounts")?;
     site.refuses("hostos install /dev/sda --wipe", "holds the installer")?;
     site.refuses("hostos install /dev/vdb", "holds data")?;
     site.refuses("hostos erase --yes", "did not boot from its own disk")?;
     site.configure("install /dev/disk/by-id/virtio-disk0 --reboot", "first")?;
     let first = site.becomes("first")?;
+    let arguments = site.run("cat /proc/cmdline")?;
+    ensure!(arguments.contains("no_timer_check") && !arguments.contains("noreplace-smp"), "{arguments}");
 
     site.run("echo secret > /var/note")?;
     site.configure("reset --yes", "second")?;

@@ -48,9 +48,18 @@ pub fn booted_label(command_line: &str) -> Option<&str> {
 
 /// Builds the contents of a medium that boots `release` with these additional kernel arguments.
 pub fn parts(release: &Release, kernel_arguments: &[String]) -> Result<Parts, DiskError> {
+    parts_without(release, kernel_arguments, &[])
+}
+
+/// Builds the contents of a medium like [`parts`], and leaves out the release's kernel arguments that are in `deleted`.
+pub fn parts_without(
+    release: &Release,
+    kernel_arguments: &[String],
+    deleted: &[String],
+) -> Result<Parts, DiskError> {
     let arch = arch_of(release)?;
     let label = format!("RMACHINE_{}", release.id().digest[..8].to_ascii_uppercase());
-    let script = script(release, &label, kernel_arguments)?;
+    let script = script(release, &label, kernel_arguments, deleted)?;
     let listed = &release.manifest().files;
     listed.keys().try_for_each(|name| release.verify(name))?;
     let mut files = BTreeMap::new();
@@ -65,15 +74,19 @@ pub fn parts(release: &Release, kernel_arguments: &[String]) -> Result<Parts, Di
     Ok(Parts { label, files, efi, bios })
 }
 
-fn script(release: &Release, label: &str, kernel_arguments: &[String]) -> Result<Vec<u8>, DiskError> {
+fn script(
+    release: &Release,
+    label: &str,
+    kernel_arguments: &[String],
+    deleted: &[String],
+) -> Result<Vec<u8>, DiskError> {
     let manifest = release.manifest();
+    let mut own = Vec::from_iter(manifest.cmdline.split_whitespace());
+    own.retain(|word| deleted.iter().all(|unwanted| unwanted != word));
     let variables = [
         ("kernel", format!("/{RELEASE_DIRECTORY}/{}", manifest.kernel)),
         ("initramfs", format!("/{RELEASE_DIRECTORY}/{}", manifest.initramfs)),
-        (
-            "arguments",
-            format!("{} {LABEL_ARGUMENT}={label} {}", manifest.cmdline, kernel_arguments.join(" ")),
-        ),
+        ("arguments", format!("{} {LABEL_ARGUMENT}={label} {}", own.join(" "), kernel_arguments.join(" "))),
     ];
     // What an environment block can hold is safe between single quotes too.
     environment_block(&variables, COMMAND_LINE_LIMIT)?;

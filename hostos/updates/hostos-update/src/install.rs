@@ -251,7 +251,13 @@ fn add_boot_entry(host: &Host, partition: &EfiPartition) {
 /// command line of this boot.
 fn kernel_arguments(args: &Install, line: &str, of_release: &str) -> Result<BootState> {
     let mut state = BootState { append: lasting_arguments(line, of_release), ..BootState::new(Slot::A) };
+    let by_medium =
+        line.split_whitespace().filter_map(|word| word.strip_prefix(install_api::DELETED_ARGUMENT));
+    state.remove = by_medium.map(str::to_owned).collect();
     for unwanted in &args.delete_karg {
+        if state.remove.contains(unwanted) {
+            continue;
+        }
         if of_release.split_whitespace().any(|own| own == unwanted) {
             state.remove.push(unwanted.clone());
         } else {

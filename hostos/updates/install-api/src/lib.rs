@@ -16,6 +16,13 @@ pub const KERNEL_ARGUMENT: &str = "rmachine.installer=1";
 /// The feature that an image lists in its manifest if it can run as the installer.
 pub const IMAGE_FEATURE: &str = "installer";
 
+/// The prefix of a kernel argument that names one of the release's arguments, which the medium has left out. The
+/// installed system leaves it out too.
+pub const DELETED_ARGUMENT: &str = "rmachine.install.without=";
+
+/// The feature that an image lists in its manifest if its installer knows [`DELETED_ARGUMENT`].
+pub const DELETION_FEATURE: &str = "installer-deletes-arguments";
+
 /// Whether a boot with this kernel command line is the installer.
 #[must_use]
 pub fn is_installer(command_line: &str) -> bool {

@@ -95,6 +95,29 @@ fn kernel_arguments_are_added_once_and_deleted_only_if_they_exist() {
     assert_eq!(state.remove, ["console=ttyS0"]);
 }
 
+#[test]
+fn the_installed_system_has_the_network_and_the_deletions_of_its_medium() {
+    let machine = with_host_key_and_config();
+    machine.publish("2.0.0");
+    let path = |name: &str| Some(machine.host.path(name).display().to_string());
+    let network = ["bond=bond0:eth0,eth1:mode=802.3ad,lacp_rate=fast", "vlan=bond0.20:bond0"];
+    let line = format!("{} rmachine.install.without=console=ttyS0 rmachine.installer=1", network.join(" "));
+    for repeated in [vec![], vec!["console=ttyS0".to_owned()]] {
+        let args = Install {
+            device: path("disk"),
+            release: path("source/2.0.0/vm"),
+            ignition: Some(machine.host.path("good.ign")),
+            wipe: true,
+            delete_karg: repeated,
+            ..Install::default()
+        };
+        install::install(&machine.host, &args, &line).unwrap();
+        let state = machine.disk().state().unwrap();
+        assert_eq!(state.append, network);
+        assert_eq!(state.remove, ["console=ttyS0"]);
+    }
+}
+
 fn with_host_key_and_config() -> Machine {
     let machine = Machine::new();
     machine.write("/etc/ssh/ssh_host_ed25519_key", "HOSTKEY");
