@@ -70,6 +70,47 @@ fn a_platform_that_supplies_no_config_is_refused() {
 }
 
 #[test]
+fn a_disk_without_a_login_needs_consent_at_a_terminal_and_on_a_platform_without_keys() {
+    let (here, path) = with_image("host.raw");
+    let config = |name: &str, text: &str| {
+        fs::write(here.store().join(name), format!("#cloud-config\n{text}")).unwrap();
+        format!("--ignition {}", here.store().join(name).display())
+    };
+    let keyless = config("keyless", "hostname: web");
+    let with_key = config("key", "ssh_authorized_keys: [ssh-ed25519 AAAA]");
+    // `script` provides the terminal, whose input ends without an answer.
+    assert!(test_kit::has("script"));
+    for (flags, is_built) in [
+        (String::new(), false),
+        (keyless.clone(), false),
+        (format!("{keyless} --without-login"), true),
+        (format!("{keyless} --platform hetzner"), true),
+        (with_key, true),
+    ] {
+        let line = format!(
+            "{} -s {} image disk -f {path} --image 1.0.0 {flags}",
+            env!("CARGO_BIN_EXE_rmachine"),
+            here.store().display()
+        );
+        let mut script = std::process::Command::new("script");
+        let output = script.args(["-qec", &line, "/dev/null"]).env("SHELL", "/bin/sh").output().unwrap();
+        let text = String::from_utf8_lossy(&output.stdout);
+        assert_eq!(
+            [output.status.success(), !text.contains("(y/n)"), fs::exists(&path).unwrap()],
+            [is_built; 3],
+            "{text}"
+        );
+    }
+    let without_terminal = |flags: &str| {
+        let line = format!("image disk -f {path} --image 1.0.0 {keyless} {flags}");
+        here.run(&Vec::from_iter(line.split_whitespace()))
+    };
+    let warned = without_terminal("");
+    assert!(warned.code == 0 && warned.err.contains("warning: the disk has no ssh key"), "{}", warned.err);
+    assert_eq!(without_terminal("--platform gcp").code, 1);
+}
+
+#[test]
 fn a_box_has_the_files_that_vagrant_expects() {
     let (here, path) = with_image("host.box");
     here.ok(&["image", "disk", &path, "--image", "1.0.0"]);
@@ -91,6 +132,12 @@ fn an_installer_holds_only_the_public_key_and_bad_input_writes_nothing() {
         (&[&path.replace(".iso", ".raw"), "--image", &image][..], "does not end with .iso"),
         (&[&path, "--image", "1.0.0"], "has no installer"),
         (&[&path, "--image", &image, "--append-karg", "a='b'"], "quotes"),
+        (&[&path, "--image", &image, "--delete-karg", "typo"], "no kernel argument `typo`"),
+        (
+            &[&path, "--image", &image, "--delete-karg", "quiet", "--append-karg", "quiet"],
+            "both added and deleted",
+        ),
+        (&[&path, "--image", &image, "--delete-karg", "quiet"], "use a newer image"),
     ] {
         let refused = installer(words);
         assert!(refused.code == 1 && refused.err.contains(message), "{}", refused.err);
@@ -102,6 +149,17 @@ fn an_installer_holds_only_the_public_key_and_bad_input_writes_nothing() {
     let public = fs::read_to_string(here.store().join("installer/id_ed25519.pub")).unwrap();
     assert!(
         medium.contains(&install_api::data_url(&install_api::config(&public))) && !medium.contains("PRIVATE")
+    );
+
+    manifest.features.push(install_api::DELETION_FEATURE.to_owned());
+    fs::write(release.dir().join("manifest.json"), serde_json::to_vec(&manifest).unwrap()).unwrap();
+    here.ok(&["image", "installer", "-f", &path, "--image", &image, "--delete-karg", "console=ttyAMA0"]);
+    let medium = String::from_utf8_lossy(&fs::read(&path).unwrap()).into_owned();
+    let line = medium.lines().find(|line| line.starts_with("set arguments=")).unwrap();
+    assert!(
+        line.starts_with("set arguments='quiet ")
+            && line.contains(" rmachine.install.without=console=ttyAMA0 "),
+        "{line}"
     );
 }
 

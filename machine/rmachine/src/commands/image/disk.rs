@@ -1,11 +1,13 @@
 //! `rmachine image disk`: builds a bootable disk image for clouds, hypervisors and `dd`.
 
+use std::io::IsTerminal as _;
 use std::path::{Path, PathBuf};
 
 use boot_disk::{Format, ImageOptions, Release};
 use clap::Args;
 use hostos_api::Arch;
 use hostos_metadata::{Firmware, Platform};
+use machine_control::confirm::{Answer, or_refuse};
 use machine_control::context::Context;
 use machine_control::failure::Failure;
 use machine_control::ignition;
@@ -44,6 +46,9 @@ pub(super) struct Disk {
     /// Add a kernel argument
     #[arg(long, value_name = "ARGUMENT")]
     append_karg: Vec<String>,
+    /// Build the disk even if its config has no ssh key or password
+    #[arg(long)]
+    without_login: bool,
     /// Replace the file if it exists
     #[arg(long, short)]
     force: bool,
@@ -73,18 +78,18 @@ pub(super) fn run(context: &Context, args: &Disk) -> Result<(), Failure> {
     if args.size > Some(LARGEST) {
         return Err(Failure::new("the disk is too large").hint(format!("choose at most `--size {LARGEST}`")));
     }
-    check_platform(args)?;
+    let config =
+        args.ignition.as_deref().map(|path| read_config(path, args.files_dir.as_deref())).transpose()?;
+    // A box gets Vagrant's key.
+    let has_login = is_box || config.as_ref().is_some_and(|(_, has_login)| *has_login);
+    check_login(args, has_login)?;
     let platform = args.platform.iter().map(|platform| format!("ignition.platform.id={platform}"));
     let options = ImageOptions {
         format,
         gzip: name.ends_with(".gz"),
         size: args.size.map(|megabytes| (megabytes * 1_000_000).next_multiple_of(1 << 20)),
         kernel_arguments: platform.chain(args.append_karg.clone()).collect(),
-        config: args
-            .ignition
-            .as_deref()
-            .map(|path| read_config(path, args.files_dir.as_deref()))
-            .transpose()?,
+        config: config.map(|(bytes, _)| bytes),
     };
     let image = image::choose(context, args.image.as_deref(), args.arch)?;
     if is_box {
@@ -96,23 +101,34 @@ pub(super) fn run(context: &Context, args: &Disk) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Refuses to build a disk that would get no config on its platform. Without a config, no user could log in to the
-/// machine.
-fn check_platform(args: &Disk) -> Result<(), Failure> {
-    let Some(name) = args.platform.as_deref() else { return Ok(()) };
-    let is_cloud = Platform::detect(&format!("ignition.platform.id={name}"), &Firmware::default()).is_some();
-    if is_cloud || WITHOUT_SERVICE.contains(&name) {
+/// Guards against a disk that no user could log in to. `has_login` says whether the disk's own config allows a login.
+fn check_login(args: &Disk, has_login: bool) -> Result<(), Failure> {
+    let has_other_config = args.append_karg.iter().any(|word| word.starts_with("ignition.config."));
+    let is_settled = has_login || has_other_config || args.without_login;
+    if let Some(name) = args.platform.as_deref() {
+        if Platform::detect(&format!("ignition.platform.id={name}"), &Firmware::default()).is_some() {
+            return Ok(());
+        }
+        if !WITHOUT_SERVICE.contains(&name) {
+            let problem = format!("the image cannot fetch a config or ssh keys from the platform `{name}`");
+            if !is_settled {
+                return Err(Failure::new(problem).hint(
+                    "choose aws, digitalocean, hetzner or openstack; elsewhere give `--ignition FILE` with an ssh \
+                     key, or leave `--platform` out and attach a config drive; `--without-login` builds it anyway",
+                ));
+            }
+            eprintln!("warning: {problem}");
+        }
+    }
+    if is_settled {
         return Ok(());
     }
-    let problem = format!("the image cannot fetch a config or ssh keys from the platform `{name}`");
-    if args.ignition.is_some() || args.append_karg.iter().any(|word| word.starts_with("ignition.config.")) {
-        eprintln!("warning: {problem}");
-        return Ok(());
-    }
-    Err(Failure::new(problem).hint(
-        "choose aws, digitalocean, hetzner or openstack; elsewhere leave `--platform` out, \
-         and give `--ignition FILE` or attach a config drive",
-    ))
+    let risk = "the disk has no ssh key or password, so you can log in only if a cloud or a config drive supplies a key";
+    // A script goes on, since it may well build the disk for such a platform.
+    let answer = if std::io::stdin().is_terminal() { Answer::Open } else { Answer::Yes };
+    let hint =
+        "give `--ignition FILE` with an ssh key, name the cloud with `--platform`, or pass `--without-login`";
+    or_refuse(answer, Failure::new(risk).hint(hint))
 }
 
 /// Refuses to replace an existing file without `force`, since a machine may be using it.
@@ -134,16 +150,11 @@ pub(super) fn write(release: &Release, path: &Path, options: &ImageOptions) -> R
         .map_err(|error| Failure::because(format!("could not write {}", path.display()), &error))
 }
 
-fn read_config(path: &Path, files_dir: Option<&Path>) -> Result<Vec<u8>, Failure> {
+/// Returns a config as Ignition, and whether it may allow a login.
+fn read_config(path: &Path, files_dir: Option<&Path>) -> Result<(Vec<u8>, bool), Failure> {
     let name = path.display().to_string();
     let text =
         text_input::read(path).map_err(|error| Failure::because(format!("could not read {name}"), &error))?;
     let parsed = ignition::check(&text, path, files_dir)?;
-    // This is not an error, because a config drive or a cloud can still supply keys.
-    if !config_file::may_allow_login(&parsed) {
-        eprintln!(
-            "warning: {name} has no ssh key or password, so you can log in only if the platform supplies a key"
-        );
-    }
-    Ok(parsed.to_ignition(text).into_bytes())
+    Ok((parsed.to_ignition(text).into_bytes(), config_file::may_allow_login(&parsed)))
 }
