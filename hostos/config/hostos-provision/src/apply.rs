@@ -14,7 +14,7 @@ use hostos_config::{Config, KernelArguments, Rejected, unsupported};
 
 use crate::accounts::{AccountError, Accounts};
 use crate::disks::{self, DiskError};
-use crate::fetch::{FetchError, Fetcher};
+use crate::fetch::{Adjust, FetchError, Fetcher};
 use crate::nodes::{NodeError, Writer};
 use crate::prepare::{self, PrepareError};
 use crate::root::{Access, Root};
@@ -85,6 +85,10 @@ pub enum ApplyError {
 /// # Errors
 /// Returns the error of the first step that fails.
 pub fn apply(config: &Config, root: &Root) -> Result<Report, ApplyError> {
+    apply_with(config, root, &|fetcher| fetcher)
+}
+
+pub(crate) fn apply_with(config: &Config, root: &Root, adjust: Adjust<'_>) -> Result<Report, ApplyError> {
     let refused = unsupported(config);
     if !refused.is_empty() {
         return Err(ApplyError::Unsupported(Rejected { diagnostics: refused }));
@@ -93,7 +97,7 @@ pub fn apply(config: &Config, root: &Root) -> Result<Report, ApplyError> {
         let running = std::fs::read_to_string("/proc/cmdline").map_err(target("read /proc/cmdline"))?;
         check_kernel_arguments(config, &running)?;
     }
-    let fetcher = Fetcher::new(config)?;
+    let fetcher = adjust(Fetcher::new(config)?);
     let contents = prepare::contents(config, &fetcher)?;
     let mut accounts = Accounts::read(root, days_since_1970()).map_err(target("read the account files"))?;
     for group in &config.passwd.groups {

@@ -1,4 +1,4 @@
-//! The applet `hostos`: `hostos ignition validate | translate | plan | apply`, and `hostos metadata`.
+//! The applet `hostos`: `hostos ignition validate | translate | plan | rehearse | apply`, and `hostos metadata`.
 //!
 //! `validate`, `translate` and `plan` work on any workstation and touch nothing; `plan` does fetch any configs that are
 //! to be merged.
@@ -16,6 +16,7 @@ use hostos_translate::Parsed;
 use crate::apply::apply;
 use crate::load::{LoadError, Loaded, load_with};
 use crate::metadata;
+use crate::rehearsal::{Login, Rehearsal};
 use crate::root::Root;
 
 /// Manage the machine's operating system
@@ -54,6 +55,10 @@ enum Command {
         #[command(flatten)]
         input: Input,
     },
+    /// Try a config on a copy of this release in memory, without changing anything
+    ///
+    /// Exits with 1 if a first boot would fail, and with 3 if the rehearsal cannot tell
+    Rehearse(Rehearse),
     /// Apply a config to a root directory and to the disks that the config lists
     Apply {
         /// Root directory to apply the config to
@@ -62,6 +67,21 @@ enum Command {
         #[command(flatten)]
         input: Input,
     },
+}
+
+#[derive(Args)]
+struct Rehearse {
+    /// Root directory of the release
+    #[arg(long, value_name = "DIR", default_value = "/")]
+    root: PathBuf,
+    /// Disk that the system will be installed on, which the config must not use
+    #[arg(long, value_name = "DEVICE")]
+    boot_disk: Option<PathBuf>,
+    /// Check that this user could log in over the present ssh connection's address and port
+    #[arg(long, value_name = "USER")]
+    login: Option<String>,
+    #[command(flatten)]
+    input: Input,
 }
 
 #[derive(Args)]
@@ -92,7 +112,7 @@ impl Input {
     fn load(&self) -> Result<(Loaded, String), Failed> {
         let (bytes, name) = read(&self.file)?;
         let files = config_file::files_of(&self.file, self.files_dir.as_deref());
-        let loaded = load_with(&bytes, &name, &*files).map_err(not_loaded)?;
+        let loaded = load_with(&bytes, &name, &*files, &|fetcher| fetcher).map_err(not_loaded)?;
         loaded.warnings.iter().for_each(print_diagnostic);
         Ok((loaded, name))
     }
@@ -127,6 +147,7 @@ pub fn run(args: Vec<OsString>) -> ExitCode {
                 input.parse().map(|(parsed, _)| print!("{}", parsed.config.to_json()))
             }
             Command::Plan { format, input } => show_plan(&input, format),
+            Command::Rehearse(args) => return rehearse(&args).unwrap_or(ExitCode::FAILURE),
             Command::Apply { root, input } => apply_to(&root, &input),
         },
         Area::Metadata { command } => metadata::run(command).map_err(|error| fail("metadata", &error)),
@@ -161,6 +182,31 @@ fn show_plan(input: &Input, format: Format) -> Result<(), Failed> {
         }
     }
     Ok(())
+}
+
+fn rehearse(args: &Rehearse) -> Result<ExitCode, Failed> {
+    let (bytes, name) = read(&args.input.file)?;
+    let files = config_file::files_of(&args.input.file, args.input.files_dir.as_deref());
+    let parsed = hostos_translate::parse(&bytes, &name, &*files).map_err(rejected)?;
+    let connection = std::env::var("SSH_CONNECTION").unwrap_or_default();
+    let login = args.login.as_deref().map(|user| Login::over(user, &connection));
+    if matches!(login, Some(None)) {
+        eprintln!(
+            "error: --login needs the variable SSH_CONNECTION, which an ssh session has and sudo removes"
+        );
+        return Ok(ExitCode::from(2));
+    }
+    let rehearsal =
+        Rehearsal { root: &args.root, boot_disk: args.boot_disk.as_deref(), login: login.flatten() };
+    match rehearsal.run(&bytes, &name, &*files) {
+        Ok(()) => println!("{name}: a first boot could apply it"),
+        Err(error) if error.is_inconclusive(&parsed.config) => {
+            eprintln!("warning: the rehearsal is incomplete: {}", error_causes::with_causes(&error));
+            return Ok(ExitCode::from(3));
+        }
+        Err(error) => return Err(fail(&name, &error)),
+    }
+    Ok(ExitCode::SUCCESS)
 }
 
 fn apply_to(root: &Path, input: &Input) -> Result<(), Failed> {

@@ -8,7 +8,7 @@ use crate::accounts::{Accounts, NewHome, User};
 use crate::root::{Access, Kind, OpenedPath, Root};
 
 /// The file for the config's ssh keys. Keys from other sources have their own files.
-const KEYS: &str = ".ssh/authorized_keys.d/ignition";
+pub(crate) const KEYS: &str = ".ssh/authorized_keys.d/ignition";
 
 /// Creates, moves or removes a home directory, or changes the ownership of its files. A home is created or moved either
 /// completely or not at all.

@@ -19,6 +19,7 @@ mod mkfs;
 mod nodes;
 mod offline;
 mod prepare;
+mod rehearsal;
 mod root;
 mod sources;
 mod units;

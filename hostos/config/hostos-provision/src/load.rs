@@ -3,7 +3,7 @@
 use hostos_config::{Config, Diagnostic, Rejected, Resource, merge, validate};
 use hostos_translate::{Files, NoFiles, Parsed, parse};
 
-use crate::fetch::{FetchError, Fetcher, UnpackError};
+use crate::fetch::{Adjust, FetchError, Fetcher, UnpackError};
 
 /// The maximum nesting of configs. It exceeds any real chain, and stops a config that references itself.
 const MAX_DEPTH: usize = 16;
@@ -50,15 +50,20 @@ pub enum LoadError {
 /// # Errors
 /// Fails at the first config that cannot be fetched or is invalid.
 pub fn load(source: &[u8], name: &str) -> Result<Loaded, LoadError> {
-    load_with(source, name, &NoFiles)
+    load_with(source, name, &NoFiles, &|fetcher| fetcher)
 }
 
 /// Loads a config like [`load`], and allows it to include local files.
-pub(crate) fn load_with(source: &[u8], name: &str, files: &dyn Files) -> Result<Loaded, LoadError> {
+pub(crate) fn load_with(
+    source: &[u8],
+    name: &str,
+    files: &dyn Files,
+    adjust: Adjust<'_>,
+) -> Result<Loaded, LoadError> {
     let mut warnings = Vec::new();
     let parsed = parse(source, name, files)?;
     parsed.check_support()?;
-    let config = render(&parsed, name, &Config::default(), 0, &mut warnings)?;
+    let config = render(&parsed, name, &Config::default(), 0, adjust, &mut warnings)?;
     let errors: Vec<Diagnostic> = validate(&config).into_iter().filter(Diagnostic::is_error).collect();
     if errors.is_empty() {
         warnings.extend(
@@ -76,6 +81,7 @@ fn render(
     name: &str,
     settings: &Config,
     depth: usize,
+    adjust: Adjust<'_>,
     warnings: &mut Vec<Diagnostic>,
 ) -> Result<Config, LoadError> {
     if depth > MAX_DEPTH {
@@ -92,12 +98,12 @@ fn render(
     settings.ignition =
         merge(&settings, &Config { ignition: config.ignition.clone(), ..Config::default() }).ignition;
     let failed = |source| LoadError::Fetch { name: name.into(), source };
-    let fetcher = Fetcher::new(&settings).map_err(failed)?;
+    let fetcher = adjust(Fetcher::new(&settings).map_err(failed)?);
     let child = |resource: &Resource, warnings: &mut Vec<Diagnostic>| {
         let content = fetcher.fetch(resource).map_err(failed)?;
         let bytes = content.bytes().map_err(|error| failed(UnpackError::Keep(error).into()))?;
         let name = child_name(resource);
-        render(&parse(&bytes, &name, &NoFiles)?, &name, &settings, depth + 1, warnings)
+        render(&parse(&bytes, &name, &NoFiles)?, &name, &settings, depth + 1, adjust, warnings)
     };
     if replaced {
         return child(replace, warnings);

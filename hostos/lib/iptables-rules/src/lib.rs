@@ -10,6 +10,7 @@ mod targets;
 #[cfg(test)]
 mod tests;
 mod values;
+mod verdict;
 
 use std::fmt;
 use std::net::IpAddr;

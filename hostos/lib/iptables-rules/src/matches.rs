@@ -8,14 +8,14 @@ use crate::{Field, Step};
 const SIMPLE: &str =
     "addrtype comment conntrack hl icmp icmp6 icmpv6 iprange multiport pkttype sctp state tcp udp";
 
-const STATE: Field = Field::Connection(0);
+pub(crate) const STATE: Field = Field::Connection(0);
 const DIRECTION: Field = Field::Connection(1);
 const STATUS: Field = Field::Connection(2);
 const ORIGINAL_SOURCE: Field = Field::Original(8);
 const ORIGINAL_DESTINATION: Field = Field::Original(9);
 const ORIGINAL_PORT: Field = Field::Original(12);
 const PACKET_TYPE: Field = Field::Meta(19);
-const TCP_FLAGS: Field = Field::Transport(13);
+pub(crate) const TCP_FLAGS: Field = Field::Transport(13);
 const HOP_LIMIT: Field = Field::Network(7);
 
 impl Draft<'_> {

@@ -8,9 +8,9 @@ use crate::{Field, Step, Table, values};
 /// The maximum number of rules that the lists in one line may expand to.
 const MAX_VARIANTS: usize = 256;
 
-const INPUT_NAME: Field = Field::Meta(6);
+pub(crate) const INPUT_NAME: Field = Field::Meta(6);
 const OUTPUT_NAME: Field = Field::Meta(7);
-const PROTOCOL: Field = Field::Meta(16);
+pub(crate) const PROTOCOL: Field = Field::Meta(16);
 
 /// The context in which a rule appears.
 pub(crate) struct Context<'a> {

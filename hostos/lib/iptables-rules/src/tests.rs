@@ -76,3 +76,33 @@ fn gaps_are_what_no_range_covers() {
     );
     assert_eq!(values::gaps(vec![(0, 5), (6, 65535)]), []);
 }
+
+#[test]
+fn a_connection_counts_as_blocked_only_if_no_path_accepts_it() {
+    let closed = ":INPUT DROP [0:0]\n:own - [0:0]\n-A INPUT -i lo -j ACCEPT\n\
+                  -A INPUT -m conntrack --ctstate RELATED,ESTABLISHED -j ACCEPT";
+    for (start, rules, expected) in [
+        ("", "", false),
+        ("", "-A INPUT -p tcp --syn -j REJECT", true),
+        ("", "-A INPUT -p tcp ! --syn -j DROP", false),
+        ("", "-A INPUT -i eth1 -j DROP", false),
+        ("", "-A INPUT ! -i lo -p tcp --dport 1:1024 -j DROP", true),
+        ("", "-A INPUT -p tcp -m recent --update --hitcount 5 -j DROP", false),
+        (closed, "", true),
+        (closed, "-A INPUT -p tcp --dport 22 -j ACCEPT", false),
+        (closed, "-A INPUT -p udp --dport 22 -j ACCEPT", true),
+        (closed, "-A INPUT -p tcp -m multiport --dports 22,80 -j ACCEPT", false),
+        (closed, "-A INPUT -p tcp -m multiport --dports 21,80 -j ACCEPT", true),
+        (closed, "-A INPUT -s 10.0.0.0/8,192.0.2.0/24 -j ACCEPT", false),
+        (closed, "-A INPUT -s 10.0.0.0/8 -j ACCEPT", true),
+        (closed, "-A INPUT -i eth0 -m limit -j ACCEPT", false),
+        (closed, "-A INPUT -j own\n-A own -j LOG\n-A INPUT -j ACCEPT", false),
+        (closed, "-A INPUT -g own\n-A INPUT -j ACCEPT", true),
+        (closed, "-A INPUT -j own\n-A own -j DROP\n-A INPUT -j ACCEPT", true),
+    ] {
+        let ruleset = filter(&format!("{start}\n{rules}")).unwrap();
+        let server = "198.51.100.7:22".parse().unwrap();
+        assert_eq!(ruleset.blocks("192.0.2.1".parse().unwrap(), server), expected, "{start}\n{rules}");
+        assert!(!ruleset.blocks("2001:db8::1".parse().unwrap(), "[2001:db8::7]:22".parse().unwrap()));
+    }
+}

@@ -146,6 +146,20 @@ impl Accounts {
         })
     }
 
+    /// Returns a user's shell, which is empty if the user has the default or does not exist.
+    pub(crate) fn shell(&self, name: &str) -> &str {
+        self.passwd.line(name).map_or("", |line| line.field(column::SHELL))
+    }
+
+    /// Returns the names of all of a user's groups.
+    pub(crate) fn groups_of(&self, user: &User) -> Vec<String> {
+        let groups = self.group.lines().filter(|line| {
+            line.number(column::GID) == Some(user.gid)
+                || line.field(column::MEMBERS).split(',').any(|it| it == user.name)
+        });
+        groups.map(|line| line.name().to_owned()).collect()
+    }
+
     /// Looks up a group's id by name.
     pub(crate) fn group_id(&self, name: &str) -> Option<u32> {
         self.group.line(name)?.number(column::GID)

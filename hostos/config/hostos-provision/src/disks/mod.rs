@@ -131,6 +131,11 @@ fn failed(what: &'static str, device: &std::path::Path) -> impl FnOnce(io::Error
     move |source| DiskError::Device { what, device, source }
 }
 
+/// Returns the path at which a filesystem is mounted while the config is applied.
+pub(crate) fn mount_point(filesystem: &hostos_config::Filesystem) -> Option<&str> {
+    if mounts::is_mounted(filesystem) { filesystem.path.as_deref() } else { None }
+}
+
 /// Finds a device by its name, which may be below `/dev/disk/by-label` or a similar directory.
 pub(crate) fn find_device(name: &str) -> Result<PathBuf, DiskError> {
     devices::find(name)

@@ -69,6 +69,9 @@ pub enum FetchError {
     },
 }
 
+/// A change to the settings of every [`Fetcher`] that is created for a config.
+pub(crate) type Adjust<'a> = &'a dyn Fn(Fetcher) -> Fetcher;
+
 /// Fetches resources according to the settings of a config.
 #[derive(Debug, Clone)]
 pub struct Fetcher {

@@ -4,5 +4,6 @@ mod devices;
 mod disks;
 mod fetching;
 mod programs;
+mod rehearsal;
 mod server;
 mod trees;

@@ -137,7 +137,8 @@ impl Rules {
 
     /// Merges the mapping `later` into the mapping `whole`.
     fn merge(self, whole: &mut Node, mut later: Node, warnings: &mut Vec<Diagnostic>) {
-        let (Some(entries), Some(added)) = (whole.entries_mut(), later.entries_mut()) else { return };
+        let Some(entries) = whole.entries_mut() else { return };
+        let Some(added) = later.entries_mut() else { return };
         for (key, mut new) in added.drain(..) {
             let Some((_, old)) = entries.iter_mut().find(|(own, _)| *own == key) else {
                 entries.push((key, new));
