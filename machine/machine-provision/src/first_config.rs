@@ -31,7 +31,18 @@ pub fn render(place: &MachineDir, users: &[Value], mut files: Vec<Value>) -> Res
     if extra.storage.files.iter().any(|file| file.path == "/etc/machine-id") {
         return Err(unusable().source("it writes /etc/machine-id, by which rmachine knows the machine"));
     }
+    if extra.ignition.config.replace.source.as_ref().is_some_and(|source| !source.is_empty()) {
+        return Err(unusable()
+            .source("`ignition.config.replace` would discard the keys by which rmachine logs in")
+            .hint("use `ignition.config.merge` instead"));
+    }
     Ok(hostos_config::merge(&parse(own.to_string().as_bytes())?, &extra).to_json())
+}
+
+/// Returns whether the machine was created with `--ignition`.
+#[must_use]
+pub fn has_users_config(place: &MachineDir) -> bool {
+    place.dir.join(USERS_CONFIG).exists()
 }
 
 /// Builds an entry of `storage.files`.
@@ -44,4 +55,25 @@ pub fn file(path: &str, mode: u32, text: &str) -> Value {
 #[must_use]
 pub fn digest(config: &str) -> String {
     hex::encode(Sha256::digest(config))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_users_config_may_add_another_config_but_not_replace_ours() {
+        let directory = tempfile::tempdir().unwrap();
+        let dir = directory.path().to_owned();
+        let id = "0".repeat(32).parse().unwrap();
+        let place = MachineDir { store: dir.clone(), dir, name: "web".parse().unwrap(), id };
+        let render_with = |reference: Value| {
+            let extra = json!({ "ignition": { "version": SPEC_VERSION, "config": reference } });
+            std::fs::write(place.dir.join(USERS_CONFIG), extra.to_string()).unwrap();
+            render(&place, &[json!({ "name": "core", "sshAuthorizedKeys": ["our-key"] })], Vec::new())
+        };
+        let other = json!({ "source": "https://example.com/a.ign" });
+        assert!(render_with(json!({ "merge": [other] })).unwrap().contains("our-key"));
+        assert!(render_with(json!({ "replace": other })).is_err());
+    }
 }

@@ -11,7 +11,7 @@ use crate::record::Record;
 use crate::{refused, step, survey, warn};
 
 /// Where `install.sh` runs, in the installer's memory.
-const DIRECTORY: &str = "/run/takeover";
+pub(crate) const DIRECTORY: &str = "/run/takeover";
 /// How long to wait for the disk, which may appear after the ssh server has started.
 const DISK_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long to wait for DHCP. A second network card may get its lease only after the ssh server has started.
@@ -39,6 +39,7 @@ pub(crate) fn install(shell: &Shell, record: &mut Record, session: &Session<'_>)
     record.config_digest = first_config::digest(&config);
     shell.write(&format!("{DIRECTORY}/config.ign"), 0o600, config.as_bytes())?;
     shell.write(&format!("{DIRECTORY}/install.sh"), 0o600, include_bytes!("install.sh"))?;
+    crate::rehearse::rehearse(shell, record, session)?;
     session.cancel.check()?;
     record.save(Stage::Writing, session.place)?;
     step(session, format!("installing on {}", record.disk));
@@ -103,19 +104,23 @@ fn check_leases(shell: &Shell, record: &Record, session: &Session<'_>) -> Result
         let present = shell.run("ip -o address")?;
         missing.retain(|address| !present.contains(&format!(" {address}/")));
     }
-    if !missing.is_empty() {
-        shell.run("echo >/dev/watchdog0")?;
-        let seconds = READING_TIME.as_secs();
-        let lost = missing.join(", ");
-        warn(
-            session,
-            format!(
-                "DHCP has not given {lost} to our system; Ctrl-C within {seconds} s keeps the old system, \
-                 and you can then make that address static"
-            ),
-        );
-        std::thread::sleep(READING_TIME);
+    if missing.is_empty() {
+        return session.cancel.check();
     }
+    shell.run("echo >/dev/watchdog0")?;
+    let problem = format!("DHCP has not given {} to our system", missing.join(", "));
+    allow_interruption(session, &problem, ", and you can then make that address static")
+}
+
+/// Warns of a `problem`, and pauses so that the user can press Ctrl-C. `remedy` continues the warning's sentence.
+pub(crate) fn allow_interruption(
+    session: &Session<'_>,
+    problem: &str,
+    remedy: &str,
+) -> Result<(), DriverError> {
+    let seconds = READING_TIME.as_secs();
+    warn(session, format!("{problem}; Ctrl-C within {seconds} s keeps the old system{remedy}"));
+    std::thread::sleep(READING_TIME);
     session.cancel.check()
 }
 

@@ -1,8 +1,9 @@
 //! Replaces the Linux of a server with our image, over ssh and by kexec.
 //!
 //! The old system starts our installer in memory, with a watchdog that resets the server unless this workstation logs
-//! in. The installer writes the disk only after that login. The result is a computer that runs our image, with the same
-//! address, ssh port and user, so every driver can adopt it like any other computer.
+//! in. The installer writes the disk only after that login, and after a rehearsal of the config. The result is a
+//! computer that runs our image, with the same address, ssh port and user, so every driver can adopt it like any other
+//! computer.
 //!
 //! The ssh host key shows which system is running. The next step is derived from that key and from a record in the
 //! machine's directory, so the command can safely be killed at any point.
@@ -12,6 +13,7 @@ mod install;
 mod jump;
 mod plan;
 mod record;
+mod rehearse;
 mod watch;
 
 use std::net::SocketAddr;

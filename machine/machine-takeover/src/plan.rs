@@ -12,6 +12,7 @@ use machine_core::ports::SSH_PORT;
 use machine_provision::{Shell, generate_login_key, quote, wait_for_cloud_init};
 use machine_store::Image;
 use takeover_core::disk::{self, Disk};
+use takeover_core::firewall::{self, Firewall};
 use takeover_core::network::{self, Network};
 use takeover_core::{Facts, checks};
 
@@ -61,7 +62,7 @@ pub(crate) fn make(request: &dyn Request, session: &Session<'_>) -> Result<Optio
         kept.files.insert("/etc/ssh/sshd_config.d/70-kept.conf".to_owned(), format!("Port {port}\n"));
     }
     // A config that is unusable fails here, while the old system runs.
-    kept.for_disk(session.place)?;
+    let config = kept.for_disk(session.place)?;
     network.warnings.into_iter().for_each(|warning| warn(session, warning));
     for other in &choice.others {
         warn(
@@ -70,9 +71,37 @@ pub(crate) fn make(request: &dyn Request, session: &Session<'_>) -> Result<Optio
         );
     }
     let mounts = if choice.mounts.is_empty() { "all its data".to_owned() } else { choice.mounts.join(", ") };
-    let loss = format!("`--hostos` erases {} of {}, with {mounts}", choice.disk, request.endpoint().0.ip());
+    let mut loss =
+        format!("`--hostos` erases {} of {}, with {mounts}", choice.disk, request.endpoint().0.ip());
+    if let Some(old) = firewall::find(&facts) {
+        let is_lost = !old.is_replaced_by(&config);
+        report_firewall(&old, is_lost, session)?;
+        if is_lost {
+            loss += ", and removes its firewall";
+        }
+    }
     request.confirm(&loss)?;
     Ok(Some(Plan { facts, image, disk: choice.disk, kept, directory }))
+}
+
+/// Names the rules of the old system's firewall, and stores a copy of them in the machine's directory.
+fn report_firewall(old: &Firewall, is_lost: bool, session: &Session<'_>) -> Result<(), DriverError> {
+    let directory = &session.place.dir;
+    for (program, listing) in &old.listings {
+        let path = directory.join(format!("old-{program}.rules"));
+        machine_store::write_atomic(&path, listing.as_bytes(), 0o600).map_err(|error| {
+            DriverError::failed(format!("could not write {}", path.display())).source(error)
+        })?;
+    }
+    let copy = format!("the takeover stores a copy as {}/old-*.rules", directory.display());
+    if is_lost {
+        let advice = "to have a firewall, declare /var/lib/iptables/rules-save and /var/lib/ip6tables/rules-save \
+                      with `--ignition`";
+        warn(session, format!("the server's firewall rules are not kept ({copy}); {advice}:{old}"));
+    } else {
+        step(session, format!("the firewall of `--ignition` replaces the server's rules; {copy}"));
+    }
+    Ok(())
 }
 
 /// Returns the kernel drivers that an image lists. Fails if the image cannot replace a running system.

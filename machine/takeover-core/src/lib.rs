@@ -6,6 +6,7 @@
 pub mod checks;
 pub mod disk;
 mod facts;
+pub mod firewall;
 pub mod network;
 mod stage;
 #[cfg(test)]

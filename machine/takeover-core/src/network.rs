@@ -149,8 +149,11 @@ impl Old<'_> {
             // Keep the metric, which decides between the default routes of several cards.
             return format!("RouteMetric={}\n", route["metric"].as_u64().unwrap_or(0));
         }
+        // A single address has no subnet, so even its routes without a gateway come from the lease.
+        let is_single =
+            addresses(link).any(|address| address["dynamic"] == true && address["prefixlen"] == 32);
         // The lease's name servers are not needed, because the old system's name servers are copied.
-        if routes().any(|route| route["protocol"] == "dhcp" && route["gateway"].is_string()) {
+        if routes().any(|route| route["protocol"] == "dhcp" && (is_single || route["gateway"].is_string())) {
             format!("UseDNS=no\nRouteMetric={LAST_METRIC}\n")
         } else {
             "UseDNS=no\nUseRoutes=no\n".to_owned()

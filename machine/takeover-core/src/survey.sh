@@ -93,4 +93,13 @@ for path in /etc/resolv.conf /run/systemd/resolve/resolv.conf /run/NetworkManage
         case $key in nameserver | search) fact "$key" "$value" ;; esac
     done <$path
 done
+listing() { key=$1; shift; "$@" | head -n 20000 | while read -r line; do fact "$key" "$line"; done; }
+for version in '' 6; do
+    listing ip${version}tables ip${version}tables-save
+    # This program would load the kernel's modules, so it runs only if they have a table.
+    if grep -q . /proc/net/ip${version}_tables_names && ! ip${version}tables-save -V | grep -q legacy; then
+        listing ip${version}tables-legacy ip${version}tables-legacy-save
+    fi
+done
+listing nftables nft list ruleset
 fact end

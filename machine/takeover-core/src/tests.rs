@@ -5,7 +5,7 @@ use hostos_api::manifest::Flavor;
 use install_api::takeover::Drivers;
 use serde_json::{Value, json};
 
-use crate::{Facts, checks, disk, network};
+use crate::{Facts, checks, disk, firewall, network};
 
 const DISKS: &str = "disk|sda|20000000|aa|sd ahci|A
     disk|sdb|20000000|bb|sd ahci|B
@@ -213,4 +213,74 @@ fn a_private_card_keeps_its_duid_and_gains_no_gateway() {
     let kept = file(&network::keep(&facts(&lines), None).unwrap(), "eth1.network");
     let expected = "UseDNS=no UseRoutes=no ClientIdentifier=duid IAID=258 DUIDType=2 DUIDRawData=ab:11";
     assert!(kept.ends_with(expected), "{kept}");
+}
+
+#[test]
+fn a_single_leased_address_keeps_its_classless_routes_but_never_the_default_route() {
+    let links = json!([{ "ifname": "eth1", "mtu": 1450, "addr_info": [address("10.0.0.2", 32, true)] }]);
+    let on_link = json!({ "dst": "10.0.0.1", "dev": "eth1", "protocol": "dhcp", "scope": "link" });
+    let routed = json!({ "dst": "10.0.0.0/16", "gateway": "10.0.0.1", "dev": "eth1", "protocol": "dhcp" });
+    for routes in [json!([on_link, routed]), json!([on_link])] {
+        let kept = network::keep(&with_network(&links, &routes, &json!([])), None).unwrap();
+        let text = file(&kept, "eth1.network");
+        assert!(text.contains("MTUBytes=1450") && text.ends_with("UseDNS=no RouteMetric=65535"), "{text}");
+    }
+}
+
+fn firewall_of(iptables: &str, nftables: &str) -> Option<firewall::Firewall> {
+    let rows = |key: &str, text: &str| String::from_iter(text.lines().map(|line| format!("{key}|{line}\n")));
+    firewall::find(&facts(&(rows("iptables", iptables) + &rows("nftables", nftables))))
+}
+
+#[test]
+fn the_rules_of_a_container_engine_and_rules_that_block_nothing_are_no_firewall() {
+    let docker =
+        "*filter\n:INPUT ACCEPT [0:0]\n:FORWARD DROP [0:0]\n:DOCKER - [0:0]\n-A DOCKER ! -i docker0 -j DROP
+        -A DOCKER-USER -j RETURN\n-A INPUT -m comment --comment \"do not drop this\" -j ACCEPT\nCOMMIT
+        *nat\n-A POSTROUTING -s 172.17.0.0/16 ! -o docker0 -j MASQUERADE\nCOMMIT";
+    let nftables =
+        "table ip filter {\nchain FORWARD {\ntype filter hook forward priority filter; policy drop;\n}\n}
+        table inet engine {\nchain forward {\ndrop\n}\n}
+        table inet filter {\nchain input {\ntype filter hook input priority filter; policy accept;\n}\n}";
+    assert_eq!(firewall_of(docker, nftables), None);
+    let own = firewall_of(&docker.replace("-j RETURN", "-j REJECT"), nftables).unwrap();
+    assert_eq!(own.rules[0], "iptables: -A DOCKER-USER -j REJECT");
+}
+
+#[test]
+fn each_rule_of_a_firewall_is_named_once_and_those_of_ufw_itself_come_last() {
+    let iptables = format!(
+        "*filter\n:INPUT DROP [0:0]\n{}-A ufw-user-input -p tcp -m tcp --dport 22 -j ACCEPT\nCOMMIT",
+        "-A ufw-before-input -i lo -j ACCEPT\n".repeat(20)
+    );
+    let nftables =
+        "table ip filter {\nchain INPUT {\ntype filter hook input priority filter; policy drop;\n}\n}
+        table inet mine {\nchain in {\ntcp dport { 25, 111 } drop\n}\n}";
+    let found = firewall_of(&iptables, nftables).unwrap();
+    let text = found.to_string();
+    let expected = "\n  iptables: -P INPUT DROP\n  iptables: -A ufw-user-input -p tcp -m tcp --dport 22 -j ACCEPT\n  \
+                    nftables: inet mine in: tcp dport { 25, 111 } drop\n  iptables: -A ufw-before";
+    assert!(text.starts_with(expected) && text.ends_with("and 11 more"), "{text}");
+    assert_eq!(found.listings["iptables"], iptables + "\n");
+}
+
+#[test]
+fn a_config_replaces_a_firewall_only_with_enabled_rules_for_each_ip_version() {
+    let config = |programs: &[&str], enabled: bool| {
+        let files = programs.iter().map(|it| json!({ "path": format!("/var/lib/{it}/rules-save") }));
+        let units =
+            programs.iter().map(|it| json!({ "name": format!("{it}-restore.service"), "enabled": enabled }));
+        let storage = json!({ "files": Vec::from_iter(files) });
+        json!({ "storage": storage, "systemd": { "units": Vec::from_iter(units) } }).to_string()
+    };
+    let ipv4 = firewall_of("*filter\n:INPUT DROP [0:0]", "").unwrap();
+    let both = firewall_of("", "table inet mine {\nchain in {\ndrop").unwrap();
+    for (config, expected) in [
+        (config(&[], true), [false, false]),
+        (config(&["iptables"], false), [false, false]),
+        (config(&["iptables"], true), [true, false]),
+        (config(&["iptables", "ip6tables"], true), [true, true]),
+    ] {
+        assert_eq!([ipv4.is_replaced_by(&config), both.is_replaced_by(&config)], expected, "{config}");
+    }
 }
