@@ -9,7 +9,7 @@ mod computer;
 
 use std::net::Ipv4Addr;
 use std::process::Command;
-use std::sync::atomic::{AtomicU8, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -25,6 +25,8 @@ pub const INTERFACE: &str = "eth0";
 pub const ROUTER: Ipv4Addr = Ipv4Addr::new(192, 168, 77, 1);
 /// The workstation's address.
 pub const WORKSTATION: Ipv4Addr = Ipv4Addr::new(192, 168, 77, 2);
+/// The MAC address of the card that [`Lan::add_private_card`] adds.
+pub const PRIVATE_MAC: &str = "86:00:00:77:00:01";
 
 /// The number of computers that have a reserved lease.
 const MAX_COMPUTERS: u8 = 32;
@@ -71,6 +73,26 @@ impl Lan {
         Computer::new(Arc::clone(&self.namespace), number, boot)
     }
 
+    /// Gives one computer a second card, in a private network like Hetzner's. Its lease is 10.0.0.2/32 with an MTU of
+    /// 1450, and has no gateway but classless routes to 10.0.0.0/16 by way of 10.0.0.1.
+    ///
+    /// # Errors
+    /// The network exists already, or dnsmasq does not start.
+    pub fn add_private_card(&self, computer: Computer) -> Result<Computer> {
+        self.namespace.ip("tuntap add private mode tap")?;
+        self.namespace.ip("address add 10.0.0.1/24 dev private")?;
+        self.namespace.ip("link set private up")?;
+        self.namespace.has_private_network.store(true, Ordering::Relaxed);
+        self.restart_router()?;
+        let card = format!("virtio-net-pci,netdev=private,mac={PRIVATE_MAC},romfile=");
+        Ok(computer.with(&[
+            "-netdev",
+            "tap,id=private,ifname=private,script=no,downscript=no",
+            "-device",
+            &card,
+        ]))
+    }
+
     /// Pulls the workstation's cable, or plugs it in again.
     ///
     /// # Errors
@@ -102,8 +124,12 @@ impl Lan {
     /// # Errors
     /// dnsmasq does not start.
     pub fn renumber(&self) -> Result<()> {
-        self.stop_router();
         self.namespace.range_start.store(150, Ordering::Relaxed);
+        self.restart_router()
+    }
+
+    fn restart_router(&self) -> Result<()> {
+        self.stop_router();
         *self.dnsmasq.lock().unwrap_or_else(PoisonError::into_inner) = self.namespace.start_router()?;
         Ok(())
     }
@@ -127,6 +153,7 @@ struct Namespace {
     holder: Daemon,
     /// The last byte of the first address that the router leases.
     range_start: AtomicU8,
+    has_private_network: AtomicBool,
 }
 
 impl Namespace {
@@ -134,7 +161,7 @@ impl Namespace {
         let script = "echo ready >&2; exec sleep 4h";
         let holder = Daemon::spawn(Command::new("unshare").args(["--net", "sh", "-c", script]))?;
         eventually("the router has a namespace", START_TIMEOUT, || contains(&holder.log(), "ready"))?;
-        Ok(Self { holder, range_start: AtomicU8::new(100) })
+        Ok(Self { holder, range_start: AtomicU8::new(100), has_private_network: AtomicBool::new(false) })
     }
 
     fn start_router(&self) -> Result<Daemon> {
@@ -151,6 +178,13 @@ impl Namespace {
         command.arg(format!("--dhcp-range={},{},12h", self.address(0), self.address(99)));
         for number in 1..=MAX_COMPUTERS {
             command.arg(format!("--dhcp-host={},{}", mac(number), self.address(number)));
+        }
+        if self.has_private_network.load(Ordering::Relaxed) {
+            command.args(["--interface=private", "--dhcp-range=set:private,10.0.0.2,10.0.0.2,12h"]);
+            let routes = "classless-static-route,10.0.0.1/32,0.0.0.0,10.0.0.0/16,10.0.0.1";
+            for option in ["netmask,255.255.255.255", "router", "dns-server", "mtu,1450", routes] {
+                command.arg(format!("--dhcp-option=tag:private,option:{option}"));
+            }
         }
         let dnsmasq = Daemon::spawn(&mut command)?;
         eventually("the router starts", START_TIMEOUT, || contains(&dnsmasq.log(), "IP range"))?;

@@ -1,6 +1,7 @@
 # Writes a Debian root to a disk that boots by BIOS and by UEFI. It needs a mount namespace of its own, and no device.
 #
 #   debian.sh ROOT DISK plain|lvm KEY NETWORK_FILE
+#   debian.sh ROOT DISK cloud-init KEY NETWORK_CONFIG
 root=$1 disk=$2 layout=$3
 work=$disk.work
 mkdir "$work"
@@ -12,17 +13,32 @@ cd new
 touch disk
 mount --bind "$disk" disk
 
-chroot . useradd -m -p '*' admin
-echo 'admin ALL=(ALL) NOPASSWD: ALL' >etc/sudoers.d/admin
-for home in root home/admin; do
-    mkdir -p $home/.ssh
-    echo "$4" >$home/.ssh/authorized_keys
-done
 printf 'Port 22\nPort 2222\n' >etc/ssh/sshd_config.d/ports.conf
-printf '[Match]\nType=ether\n%s\n' "$5" >etc/systemd/network/card.network
-echo 'nameserver 192.168.77.53' >etc/resolv.conf
 echo debian >etc/hostname
 echo '127.0.0.1 localhost debian' >etc/hosts
+if [ "$layout" = cloud-init ]; then
+    # As at a provider, the first boot creates the user `debian`, and has netplan configure networkd and resolved.
+    seed=var/lib/cloud/seed/nocloud
+    mkdir -p $seed
+    printf 'instance-id: one\npublic-keys: ["%s"]\n' "$(echo "$4")" >$seed/meta-data
+    echo "$5" >$seed/network-config
+    printf '%s\n' '#cloud-config' 'disable_root: false' 'ssh_genkeytypes: [ed25519]' 'locale: false' \
+        'growpart: {mode: "off"}' 'resize_rootfs: false' \
+        'runcmd: [iptables -A INPUT -p tcp --dport 5432 -j DROP]' >$seed/user-data
+    ln -sf ../run/systemd/resolve/stub-resolv.conf etc/resolv.conf
+else
+    touch etc/cloud/cloud-init.disabled
+    chroot . systemctl -q mask systemd-resolved
+    chroot . useradd -m -p '*' admin
+    echo 'admin ALL=(ALL) NOPASSWD: ALL' >etc/sudoers.d/admin
+    for home in root home/admin; do
+        mkdir -p $home/.ssh
+        echo "$4" >$home/.ssh/authorized_keys
+    done
+    printf '[Match]\nType=ether\n%s\n' "$5" >etc/systemd/network/card.network
+    rm -f etc/resolv.conf
+    echo 'nameserver 192.168.77.53' >etc/resolv.conf
+fi
 chroot . systemctl -q enable systemd-networkd
 # These only cost an emulated CPU time.
 chroot . systemctl -q mask timers.target getty.target e2scrub_reap ldconfig systemd-journal-catalog-update lvm2-monitor
