@@ -1,8 +1,10 @@
 //! The common setup of all our reqwest clients. They are used for registries, cloud providers and release servers,
-//! which need support for redirects and proxies.
+//! which need support for redirects and proxies. [`refusal`] decides when such a client repeats a request.
 //!
 //! For connections between our own programs, use `net-transport`. This crate is separate so that users of
 //! `net-transport` need not build reqwest.
+
+pub mod refusal;
 
 use std::net::SocketAddr;
 use std::sync::Arc;

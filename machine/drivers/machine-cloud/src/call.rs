@@ -3,14 +3,16 @@
 use std::fmt::Display;
 use std::time::{Duration, Instant};
 
+use internet_client::refusal::{Attempts, Next, Verdict};
 use machine_core::driver::{Cancel, DriverError, ErrorKind, Event, MachineDir, Observer, Session};
 use machine_store::{Lock, Store};
 
 use crate::error::NotHere;
-use crate::retry::Backoff;
 use crate::{ApiError, ApiResult};
 
 pub(crate) const CANCEL_INTERVAL: Duration = Duration::from_millis(100);
+/// The retry that is reported to the user. Earlier ones are too common to mention.
+const RETRY_TO_REPORT: u32 = 3;
 
 /// Timeouts and intervals.
 #[derive(Clone, Copy, Debug)]
@@ -92,26 +94,29 @@ impl<'a> Call<'a> {
     }
 
     /// Repeats an idempotent request while the provider is busy or its response is lost.
-    pub fn retry<T>(&self, mut request: impl FnMut() -> ApiResult<T>) -> ApiResult<T> {
-        let backoff = Backoff { first: self.timing.pause, most: self.timing.pause * 32 };
+    pub fn retry<T>(&self, request: impl FnMut() -> ApiResult<T>) -> ApiResult<T> {
+        self.retry_sorted(request, ApiError::sort)
+    }
+
+    /// Like [`Self::retry`], for a client with its own errors. `sort` returns an error's verdict and message.
+    pub fn retry_sorted<T, E: From<DriverError>>(
+        &self,
+        mut request: impl FnMut() -> Result<T, E>,
+        sort: fn(&E) -> (Verdict, &str),
+    ) -> Result<T, E> {
+        let mut attempts = Attempts::new(self.timing.pause, self.timing.call);
         let start = Instant::now();
-        let mut attempt = 0;
         loop {
             let result = request();
-            let requested = match &result {
-                Err(ApiError::Busy { retry_after, .. }) => retry_after.unwrap_or_default(),
-                Err(ApiError::Lost(_)) => Duration::ZERO,
-                _ => return result,
-            };
-            let delay = requested.saturating_add(backoff.pause(attempt, rand::random()));
-            if delay >= self.timing.call.saturating_sub(start.elapsed()) {
+            let Err(error) = &result else { return result };
+            let (verdict, message) = sort(error);
+            let Next::Retry(pause) = attempts.next(verdict, start.elapsed(), rand::random()) else {
                 return result;
-            }
-            if let (2, Err(ApiError::Lost(message) | ApiError::Busy { message, .. })) = (attempt, &result) {
+            };
+            if attempts.retries() == RETRY_TO_REPORT {
                 self.step(format!("retrying: {message}"));
             }
-            self.sleep(delay)?;
-            attempt += 1;
+            self.sleep(pause)?;
         }
     }
 

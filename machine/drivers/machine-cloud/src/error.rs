@@ -1,4 +1,5 @@
-//! Errors of a provider, classified by what the caller may do next. Each driver sorts a refusal into one of three kinds:
+//! Errors of a provider, classified by what the caller may do next. Each driver sorts a refusal into the classes of
+//! [`internet_client::refusal`]:
 //!
 //! | kind | error | what happens |
 //! | --- | --- | --- |
@@ -9,6 +10,7 @@
 use std::fmt;
 use std::time::Duration;
 
+use internet_client::refusal::Verdict;
 use machine_core::driver::DriverError;
 
 /// The result of a call to a provider.
@@ -32,6 +34,20 @@ pub enum ApiError {
     Lost(String),
     /// The request failed, and a retry would not help.
     Fatal(DriverError),
+}
+
+impl ApiError {
+    pub(crate) fn sort(&self) -> (Verdict, &str) {
+        match self {
+            Self::Busy { message, retry_after } => {
+                (Verdict::NotYet(retry_after.unwrap_or_default()), message)
+            }
+            Self::Lost(message) => (Verdict::NotYet(Duration::ZERO), message),
+            Self::Fatal(error) if NotHere::of(self).is_some() => (Verdict::NotHere(()), &error.message),
+            Self::Fatal(error) => (Verdict::Never, &error.message),
+            Self::NotFound(message) | Self::Exists(message) => (Verdict::Never, message),
+        }
+    }
 }
 
 /// The cause of an [`ApiError::Fatal`] that applies only to the requested location.

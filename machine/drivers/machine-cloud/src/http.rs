@@ -201,6 +201,12 @@ impl Response {
         self.header("etag")
     }
 
+    /// The delay that the server requests before the next attempt, which is zero if it names none.
+    #[must_use]
+    pub fn requested_delay(&self) -> Duration {
+        self.retry_after.unwrap_or_default()
+    }
+
     /// The value of a header.
     #[must_use]
     pub fn header(&self, name: &str) -> Option<&str> {

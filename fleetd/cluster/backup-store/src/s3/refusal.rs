@@ -1,9 +1,10 @@
-//! Reads a server's error response, and decides what to do next. The table in `tests.rs` has the providers' habits with
+//! Reads a server's error response, and sorts it into a [`Verdict`]. The table in `tests.rs` has the providers' habits with
 //! their sources.
 
 use std::fmt;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
+use internet_client::refusal::{Verdict, requested_delay};
 use reqwest::StatusCode;
 use reqwest::header::HeaderMap;
 use roxmltree::Document;
@@ -35,19 +36,6 @@ const HINTS: &[(&str, &str)] = &[
     ("SignatureDoesNotMatch", "check the secret access key"),
 ];
 
-/// What to do about a failed attempt.
-#[derive(Debug, PartialEq, Eq)]
-pub(super) enum Verdict {
-    /// Repeat the request, after at least this pause.
-    NotYet(Duration),
-    /// Like `NotYet`, but with few attempts: the endpoint may be mistyped, and each attempt may take long.
-    Unreachable,
-    /// Send the request by this route.
-    NotHere(Route),
-    /// Report the error.
-    Never,
-}
-
 /// An error response.
 #[derive(Debug)]
 pub(super) struct Refusal {
@@ -68,13 +56,12 @@ impl Refusal {
             |name| format!("{:.300}", element(name).unwrap_or_default()).replace(char::is_control, " ");
         let header = |name: &str| headers.get(name)?.to_str().ok();
         let region = header("x-amz-bucket-region").or_else(|| element("Region"));
-        let seconds = header("retry-after").and_then(|text| text.parse().ok());
         Self {
             status,
             code: printable("Code"),
             message: printable("Message"),
             region: region.filter(|region| is_region(region)).map(str::to_owned),
-            retry_after: Duration::from_secs(seconds.unwrap_or_default()),
+            retry_after: requested_delay(header, SystemTime::now()).unwrap_or_default(),
         }
     }
 
@@ -84,7 +71,7 @@ impl Refusal {
     }
 
     /// Sorts the refusal of a request that was sent by `route`.
-    pub(super) fn verdict(&self, route: &Route) -> Verdict {
+    pub(super) fn verdict(&self, route: &Route) -> Verdict<Route> {
         let code = self.code.as_str();
         if matches!(self.status.as_u16(), 408 | 429 | 500 | 502..) || TRANSIENT.contains(&code) {
             return Verdict::NotYet(self.retry_after);

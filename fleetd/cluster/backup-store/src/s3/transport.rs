@@ -1,4 +1,4 @@
-//! Signs and sends a request, and repeats it as [`Verdict`] says. All of our requests are idempotent.
+//! Signs and sends a request, and repeats it as [`Attempts`] decides. All of our requests are idempotent.
 
 use std::io::{self, Write};
 use std::ops::Range;
@@ -7,6 +7,7 @@ use std::time::Duration;
 use anyhow::{Error, Result, anyhow};
 use aws_signature::{PAYLOAD_HEADER, Signed, authorization};
 use backup_core::{Bucket, names};
+use internet_client::refusal::{Attempts, Next, Verdict};
 use reqwest::{ClientBuilder, Method, RequestBuilder, Response, StatusCode};
 use sha2::{Digest as _, Sha256};
 use stall_timeout::StallTimeout;
@@ -14,7 +15,7 @@ use time::OffsetDateTime;
 use tokio::time::timeout;
 
 use super::content::Content;
-use super::refusal::{Refusal, Verdict};
+use super::refusal::Refusal;
 use super::route::Route;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -24,6 +25,7 @@ const MAX_DOCUMENT: u64 = 8 << 20;
 /// The first pause. Each further one is twice as long.
 pub(super) const FIRST_PAUSE: Duration = Duration::from_millis(250);
 const MAX_RETRIES: u32 = 5;
+/// An attempt to reach a mistyped endpoint may take long.
 const MAX_RETRIES_IF_UNREACHABLE: u32 = 2;
 /// The limit for all pauses of a request together. fleetd waits 15 s for a bucket, and should still get the reason.
 const MAX_PAUSED: Duration = Duration::from_secs(10);
@@ -75,7 +77,7 @@ impl<W: Write> Sink for Appender<W> {
 }
 
 /// A failed attempt.
-struct Failed(Verdict, Error);
+struct Failed(Verdict<Route>, Error);
 
 impl From<reqwest::Error> for Failed {
     fn from(error: reqwest::Error) -> Self {
@@ -110,9 +112,9 @@ impl Transport {
     /// Returns the status of a successful response, whose body is in `sink`. An error response is a [`Refusal`].
     pub(super) async fn send(&self, request: &Request<'_>, sink: &mut impl Sink) -> Result<StatusCode> {
         let mut route = Route::remembered(&self.bucket).unwrap_or_else(|| Route::configured(&self.bucket));
-        let mut reroutes = 0;
-        let mut retries = 0;
-        let mut paused = Duration::ZERO;
+        let mut attempts = Attempts::new(self.first_pause, MAX_PAUSED)
+            .with_retries(MAX_RETRIES, MAX_RETRIES_IF_UNREACHABLE)
+            .with_moves(MAX_REROUTES);
         loop {
             let Failed(verdict, error) = match self.attempt(request, &route, sink).await {
                 Ok(status) => {
@@ -121,25 +123,12 @@ impl Transport {
                 }
                 Err(failed) => failed,
             };
-            let requested = match verdict {
-                Verdict::NotYet(requested) if retries < MAX_RETRIES => requested,
-                Verdict::Unreachable if retries < MAX_RETRIES_IF_UNREACHABLE => Duration::ZERO,
-                Verdict::NotHere(other) if reroutes < MAX_REROUTES => {
-                    route = other;
-                    reroutes += 1;
-                    continue;
-                }
+            let next = attempts.next(verdict, attempts.paused(), rand::random());
+            match next {
+                Next::Retry(pause) => tokio::time::sleep(pause).await,
+                Next::Move(other) => route = other,
                 _ => return Err(error),
-            };
-            // The random part keeps requests that failed together from being repeated together.
-            let pause =
-                (self.first_pause * (1 << retries)).mul_f64(rand::random_range(0.5..1.0)).max(requested);
-            paused = paused.saturating_add(pause);
-            if paused > MAX_PAUSED {
-                return Err(error);
             }
-            tokio::time::sleep(pause).await;
-            retries += 1;
         }
     }
 

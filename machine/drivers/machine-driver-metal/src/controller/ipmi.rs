@@ -95,7 +95,10 @@ impl<'a, T: Tool> Ipmi<'a, T> {
     /// command reports it.
     fn run_optional(&self, call: &Call<'_>, words: &str, success: &str) -> Attempt<String> {
         match self.run(call, words, success) {
-            Err(refusal) if refusal.verdict != Verdict::NotYet && refusal.error.kind == ErrorKind::Failed => {
+            Err(refusal)
+                if !matches!(refusal.verdict, Verdict::NotYet(_))
+                    && refusal.error.kind == ErrorKind::Failed =>
+            {
                 tracing::debug!(error = %refusal.error, "optional command refused");
                 Ok(String::new())
             }

@@ -3,8 +3,6 @@
 //!
 //! Each request carries the password, so no session is left open. A controller supports only a few sessions.
 
-use std::time::Duration;
-
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use machine_cloud::{Call, Http, Request, Response};
@@ -42,7 +40,7 @@ impl<'a> Redfish<'a> {
     fn settings(&self, call: &Call<'_>, system: &Value) -> Attempt<Option<Resource>> {
         let link = &system["@Redfish.Settings"]["SettingsObject"]["@odata.id"];
         match link.as_str().map(|path| self.get(call, path)).transpose() {
-            Err(refusal) if refusal.verdict == Verdict::NotHere => Ok(None),
+            Err(refusal) if refusal.verdict == Verdict::NotHere(()) => Ok(None),
             result => result,
         }
     }
@@ -174,12 +172,7 @@ fn accepted(response: Response) -> Attempt<Response> {
         return Ok(response);
     }
     let message = response.describe(&format!("{} ({})", reason(&response), response.status));
-    let rule = refusal::of_redfish(response.status, &response.body);
-    let seconds = response.header("retry-after").and_then(|text| text.trim().parse().ok());
-    Err(Refusal {
-        retry_after: seconds.map(Duration::from_secs),
-        ..Refusal::new(DriverError::failed(message), rule)
-    })
+    Err(Refusal::new(DriverError::failed(message), refusal::of_redfish(&response)))
 }
 
 /// The most specific message of an error response.

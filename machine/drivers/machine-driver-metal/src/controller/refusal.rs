@@ -1,37 +1,31 @@
-//! Sorts a controller's refusals by what to do next, and repeats requests accordingly.
+//! Sorts a controller's refusals into the classes of [`Verdict`]. "Not here" means another form of the request.
 //!
 //! Makers' habits are recognised by the answer wherever that is possible, because the same firmware is sold under many
 //! names. The table in `tests/habits.rs` has each habit with its source.
 
 use std::time::Duration;
 
-use machine_cloud::{ApiError, Call};
+pub(super) use machine_cloud::retry::Verdict;
+use machine_cloud::{ApiError, Call, Response};
 use machine_core::driver::DriverError;
-
-/// What to do about a refusal.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Verdict {
-    /// Repeat the request until a deadline.
-    NotYet,
-    /// Try the next form of the request.
-    NotHere,
-    /// Tell the user what to change.
-    Never,
-}
 
 /// A verdict, and the hint for the user if the refusal is the last one.
 type Rule = (Verdict, &'static str);
 
-const BUSY: Rule =
-    (Verdict::NotYet, "the controller stays busy; wait and run the command again, or restart the controller");
+const BUSY: Rule = (
+    Verdict::NotYet(Duration::ZERO),
+    "the controller stays busy; wait and run the command again, or restart the controller",
+);
 const NO_RIGHT: Rule =
     (Verdict::Never, "check the controller's user and password, and that the user may control the computer");
 const OLD_TLS: Rule = (
     Verdict::Never,
     "the controller's TLS is too old: it needs TLS 1.2 with ECDHE; update its firmware, or use `ipmi://`",
 );
-const OTHER_CIPHER: Rule =
-    (Verdict::NotHere, "name a cipher suite that the controller has turned on, as in `ipmi://…?cipher=17`");
+const OTHER_CIPHER: Rule = (
+    Verdict::NotHere(()),
+    "name a cipher suite that the controller has turned on, as in `ipmi://…?cipher=17`",
+);
 
 /// Message ids of Redfish that mean "not yet", although their status is 400 or 409.
 const REDFISH_BUSY: &[&str] = &[
@@ -61,13 +55,14 @@ pub(super) const IPMI_HINT: &str =
     "check the address, user and password, and that the controller has IPMI over LAN turned on";
 
 /// Sorts an error response of Redfish.
-pub(super) fn of_redfish(status: u16, body: &str) -> Rule {
-    match status {
+pub(super) fn of_redfish(response: &Response) -> Rule {
+    let busy = (Verdict::NotYet(response.requested_delay()), BUSY.1);
+    match response.status {
         401 | 403 => NO_RIGHT,
-        _ if REDFISH_BUSY.iter().any(|id| body.contains(id)) => BUSY,
-        408 | 429 | 500 | 502.. => BUSY,
+        _ if REDFISH_BUSY.iter().any(|id| response.body.contains(id)) => busy,
+        408 | 429 | 500 | 502.. => busy,
         _ => (
-            Verdict::NotHere,
+            Verdict::NotHere(()),
             "check the controller's address and path, update its firmware, or use `ipmi://`",
         ),
     }
@@ -84,7 +79,7 @@ fn of_connection(message: &str) -> Rule {
     if TLS_MISMATCHES.iter().any(|text| message.contains(text)) {
         return OLD_TLS;
     }
-    (Verdict::NotYet, "check the controller's address and its network cable")
+    (Verdict::Unreachable, "check the controller's address and its network cable")
 }
 
 /// The result of one attempt.
@@ -95,19 +90,17 @@ pub(super) type Attempt<T> = Result<T, Refusal>;
 pub(super) struct Refusal {
     pub(super) verdict: Verdict,
     pub(super) error: Box<DriverError>,
-    /// The delay that the controller requested.
-    pub(super) retry_after: Option<Duration>,
 }
 
 impl Refusal {
     pub(super) fn new(error: DriverError, (verdict, hint): Rule) -> Self {
-        Self { verdict, error: Box::new(error.hint(hint)), retry_after: None }
+        Self { verdict, error: Box::new(error.hint(hint)) }
     }
 }
 
 impl From<DriverError> for Refusal {
     fn from(error: DriverError) -> Self {
-        Self { verdict: Verdict::Never, error: Box::new(error), retry_after: None }
+        Self { verdict: Verdict::Never, error: Box::new(error) }
     }
 }
 
@@ -124,19 +117,9 @@ impl From<ApiError> for Refusal {
 }
 
 /// Repeats `attempt` while the answer is "not yet", for as long as `call` allows.
-pub(super) fn retry<T>(call: &Call<'_>, mut attempt: impl FnMut() -> Attempt<T>) -> Result<T, DriverError> {
-    let mut last = None;
-    let result = call.retry(|| match attempt() {
-        Ok(value) => Ok(value),
-        Err(Refusal { verdict: Verdict::NotYet, error, retry_after }) => {
-            Err(ApiError::Busy { message: last.insert(error).message.clone(), retry_after })
-        }
-        Err(refusal) => Err(ApiError::Fatal(*refusal.error)),
-    });
-    result.map_err(|error| match (error, last) {
-        (ApiError::Busy { .. }, Some(last)) => *last,
-        (error, _) => error.into(),
-    })
+pub(super) fn retry<T>(call: &Call<'_>, attempt: impl FnMut() -> Attempt<T>) -> Result<T, DriverError> {
+    call.retry_sorted(attempt, |refusal| (refusal.verdict, &refusal.error.message))
+        .map_err(|refusal| *refusal.error)
 }
 
 /// Tries the forms of a request while the answer is "not here". If all are refused, returns the first refusal, with
@@ -148,7 +131,7 @@ pub(super) fn first_accepted<F, T>(
     let mut first: Option<Refusal> = None;
     for form in forms {
         let refusal = match attempt(form) {
-            Err(refusal) if refusal.verdict == Verdict::NotHere => refusal,
+            Err(refusal) if refusal.verdict == Verdict::NotHere(()) => refusal,
             result => return result,
         };
         let Some(Refusal { error, .. }) = &mut first else {
