@@ -7,6 +7,7 @@
 #[macro_use]
 extern crate quiet_stdout;
 
+mod aftermath;
 mod cli;
 mod colour;
 mod commands;

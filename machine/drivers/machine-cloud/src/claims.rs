@@ -9,7 +9,6 @@ use std::time::Duration;
 use std::{fs, io};
 
 use machine_core::driver::{DriverError, MachineDir};
-use machine_driver::Resource;
 use machine_store::Store;
 use ring::digest::{SHA256, digest};
 use uuid::{Builder, Uuid};
@@ -71,33 +70,16 @@ pub fn all(store: &Path) -> Result<Vec<Uuid>, DriverError> {
     Ok(claims)
 }
 
-/// Gives up the claim on a disk image if `error` says that the provider refused the machine's server. Providers bill
-/// for images, so the image is deleted unless another machine claims it or another store uploaded it. `list` returns the
-/// resources of all images, in the order of their deletion.
-pub fn abandon_image(
-    call: &Call<'_>,
-    machine: &MachineDir,
-    id: Uuid,
-    error: &ApiError,
-    list: impl Fn() -> ApiResult<Vec<Resource>>,
-    delete: impl Fn(&Resource) -> ApiResult<()>,
-) {
-    if matches!(error, ApiError::Lost(_)) || call.cancel.is_cancelled() {
-        return;
-    }
-    let abandon = || -> ApiResult<()> {
-        let _lock = call.lock_imports(machine)?;
-        let store = owner(machine, id)?.store;
-        fs::remove_file(file(&machine.dir, id))
-            .map_err(|error| DriverError::failed("could not record what the machine uses").source(error))?;
-        if all(&machine.store)?.contains(&id) {
-            return Ok(());
-        }
-        list()?.iter().filter(|it| it.machine == id && it.store == store).try_for_each(&delete)
-    };
-    if let Err(error) = abandon().map_err(DriverError::from) {
-        call.warn(format!("the uploaded image is billed until `rmachine gc -d DRIVER` deletes it: {error}"));
-    }
+/// Returns whether the machine has claimed this id.
+#[must_use]
+pub fn exists(machine: &MachineDir, id: Uuid) -> bool {
+    file(&machine.dir, id).exists()
+}
+
+/// Records that the machine no longer uses the resources with this id.
+pub fn remove(machine: &MachineDir, id: Uuid) -> Result<(), DriverError> {
+    fs::remove_file(file(&machine.dir, id))
+        .map_err(|error| DriverError::failed("could not record what the machine uses").source(error))
 }
 
 pub(crate) fn file(machine: &Path, id: Uuid) -> PathBuf {

@@ -41,6 +41,11 @@ pub trait Cloud: Provider + Args + Serialize + DeserializeOwned + 'static {
     /// Deletes a resource, and succeeds if it is gone already.
     fn delete(&self, call: &Call<'_>, resource: &Resource) -> ApiResult<()>;
 
+    /// Returns the id of the disk image that the driver uploads for this machine; see [`crate::claims::id`].
+    fn image_id(&self) -> Option<Uuid> {
+        None
+    }
+
     /// See [`DriverKind::login_key`].
     fn login_key(&self) -> Result<Option<Vec<u8>>, DriverError> {
         Ok(None)
@@ -128,6 +133,11 @@ impl<C: Cloud> DriverKind for CloudKind<C> {
 
     fn inventory(&self, flags: &ArgMatches) -> Result<Box<dyn Inventory>, DriverError> {
         Ok(Box::new(Account { cloud: Self::completed(flags)?, timing: self.timing }))
+    }
+
+    fn uploaded_image(&self, machine: &MachineDir, data: &Value) -> Option<(Uuid, Box<dyn Inventory>)> {
+        let cloud = Self::stored(data, credentials::load(machine).ok()?).ok()?;
+        Some((cloud.image_id()?, Box::new(Account { cloud, timing: self.timing })))
     }
 }
 

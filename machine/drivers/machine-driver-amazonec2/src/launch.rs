@@ -32,11 +32,7 @@ pub(crate) fn create(api: &Api<'_>, launch: &Launch<'_>) -> ApiResult<()> {
     }
     let what = &format!("a `{}` instance", settings.instance_type);
     let request = |subnet: &Subnet| run_in(api, machine, &query, subnet);
-    api.call.try_locations(what, &subnets, request, || advice(settings)).inspect_err(|error| {
-        if let Some(own) = &settings.own_image {
-            own.abandon(api, machine, error);
-        }
-    })
+    api.call.try_locations(what, &subnets, request, || advice(settings))
 }
 
 /// Requests the instance in this subnet, unless it exists in any subnet.

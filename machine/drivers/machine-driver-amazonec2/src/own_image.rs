@@ -1,12 +1,12 @@
-//! Uploads our host image as an AMI, once per release and region. `rm` keeps the AMI for the next machine, and `gc`
-//! removes it when no machine created from it is left in the store.
+//! Uploads our host image as an AMI, once per release and region. [`machine_cloud::UploadedImage`] deletes it.
 
 use boot_disk::{InstallOptions, Installation, MINIMUM_SIZE, MemoryDisk, Release};
-use machine_cloud::{ApiError, ApiResult, claims, optional};
+use machine_cloud::{ApiResult, claims, optional};
 use machine_core::driver::{DriverError, ErrorKind, MachineDir};
 use machine_driver::{Arch, Resource};
 use machine_store::Store;
 use serde::{Deserialize, Serialize};
+use uuid::Uuid;
 
 use crate::api::{Api, Query, Tags};
 use crate::ebs::Ebs;
@@ -49,7 +49,7 @@ impl OwnImage {
     /// this account is reused.
     pub(crate) fn ensure(&self, api: &Api<'_>, machine: &MachineDir) -> ApiResult<Image> {
         let name = self.name();
-        let mut tags = claims::add(machine, claims::id(&name))?.labels();
+        let mut tags = claims::add(machine, self.id())?.labels();
         tags.push(("Name".into(), name.clone()));
         let query = own_images().filter("name", &name);
         let find = || {
@@ -69,14 +69,12 @@ impl OwnImage {
         let message =
             format!("the image {name} ({}) is in the state `{}`", image.image_id, image.image_state);
         Err(DriverError::failed(message)
-            .hint("remove it with `rmachine gc -d amazonec2`, and try again")
+            .hint("try again; if the image is still there, `rmachine gc -d amazonec2` removes it")
             .into())
     }
 
-    /// Deletes the AMI after EC2 has refused the machine's instance, unless another machine uses it.
-    pub(crate) fn abandon(&self, api: &Api<'_>, machine: &MachineDir, error: &ApiError) {
-        let delete = |resource: &Resource| delete(api, &resource.kind, &resource.id);
-        claims::abandon_image(api.call, machine, claims::id(&self.name()), error, || resources(api), delete);
+    pub(crate) fn id(&self) -> Uuid {
+        claims::id(&self.name())
     }
 
     fn name(&self) -> String {

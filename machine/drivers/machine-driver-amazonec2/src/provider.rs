@@ -381,6 +381,10 @@ impl Cloud for AmazonEc2 {
         delete(&Api::new(self, call)?, &resource.kind, &resource.id)
     }
 
+    fn image_id(&self) -> Option<Uuid> {
+        self.own_image.as_ref().map(OwnImage::id)
+    }
+
     fn login_key(&self) -> Result<Option<Vec<u8>>, DriverError> {
         self.ssh_keypath.as_deref().map(machine_provision::read_private_key).transpose()
     }

@@ -61,24 +61,45 @@ impl Client<'_> {
         &self,
         machine: &MachineDir,
         network: &ClusterNetwork,
-        config: &DropletConfig,
+        ssh_port: u16,
+        named_region: Option<&str>,
     ) -> ApiResult<()> {
         let owner = network.owner(machine)?;
         if let Some(firewall) = self.firewall(owner)? {
-            network.check_rules(&firewall.rules(), config.ssh_port)?;
+            network.check_rules(&firewall.rules(), ssh_port)?;
         }
-        let vpc = self.find_vpc(&|vpc| vpc.owner() == Some(owner))?;
-        Ok(vpc.map_or_else(|| network.check_is_new(machine), |vpc| vpc.check_region(&config.region))?)
+        let Some(vpc) = self.find_vpc(&|vpc| vpc.owner() == Some(owner))? else {
+            return Ok(network.check_is_new(machine)?);
+        };
+        Ok(named_region.map_or(Ok(()), |region| vpc.check_region(region))?)
+    }
+
+    /// Returns the region of the cluster's VPC, if that exists.
+    pub(crate) fn region_of_cluster(&self, owner: Owner) -> ApiResult<Option<String>> {
+        Ok(self.find_vpc(&|vpc| vpc.owner() == Some(owner))?.map(|vpc| vpc.region))
+    }
+
+    /// Deletes the VPC of a cluster that has no droplet yet.
+    pub(crate) fn remove_vpc(&self, owner: Owner) -> ApiResult<()> {
+        let Some(vpc) = self.find_vpc(&|vpc| vpc.owner() == Some(owner))? else { return Ok(()) };
+        let resource = owner.resource(VPC, &vpc.id, &vpc.name);
+        if self.delete_unused(&resource)? {
+            return Ok(());
+        }
+        Err(DriverError::failed(in_use(&resource))
+            .hint("DigitalOcean's control panel shows what uses it")
+            .into())
     }
 
     /// Creates the cluster's missing resources, adds the cluster's tag to the droplet, and returns the id of the VPC.
+    /// The caller holds the cluster's lock.
     pub(crate) fn prepare_cluster(
         &self,
         machine: &MachineDir,
         network: &ClusterNetwork,
+        owner: Owner,
         config: &mut DropletConfig,
     ) -> ApiResult<String> {
-        let (owner, _lock) = network.enter(self.call, machine)?;
         let name = network.name(owner);
         let tag = tag_of(owner);
         let region = &config.region;

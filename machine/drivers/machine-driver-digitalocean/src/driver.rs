@@ -4,7 +4,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use machine_cloud::credentials::Secrets;
-use machine_cloud::{ServerDriver, Timing};
+use machine_cloud::{ServerDriver, Timing, stored_settings};
 use machine_core::driver::{Driver, DriverError, MachineDir, Session, SshEndpoint};
 use machine_core::firewall::Rules;
 use machine_driver::CreateRequest;
@@ -13,7 +13,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use crate::config::{Adopted, DropletConfig};
-use crate::provider::DropletProvider;
+use crate::provider::{DropletProvider, REGION};
 
 const CLUSTER_NETWORK: &str = "ClusterNetwork";
 const PRIVATE_ADDRESS: &str = "PrivateIPAddress";
@@ -94,6 +94,9 @@ impl Driver for DigitalOceanDriver {
         record["DropletID"] = self.server.server_id().and_then(|id| id.parse().ok()).unwrap_or(0_u64).into();
         if let Some(address) = self.private_address() {
             record[PRIVATE_ADDRESS] = address.into();
+        }
+        if let Some(region) = stored_settings(&self.server.data()).and_then(|settings| settings.get(REGION)) {
+            record[REGION] = region.clone();
         }
         record
     }

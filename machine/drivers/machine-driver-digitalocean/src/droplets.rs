@@ -6,7 +6,7 @@ use std::fmt::Display;
 use machine_cloud::ApiResult;
 use machine_core::driver::DriverError;
 use serde::Deserialize;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::DropletConfig;
 use crate::client::{Client, Rejection};
@@ -27,6 +27,8 @@ pub struct Droplet {
     #[serde(default)]
     networks: Networks,
     tags: Option<Vec<String>>,
+    #[serde(default)]
+    region: Value,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
@@ -48,6 +50,10 @@ impl Droplet {
     pub fn address(&self) -> Option<&str> {
         let public = self.networks.v4.iter().find(|address| address.kind == "public")?;
         Some(&public.ip_address)
+    }
+
+    pub(crate) fn region(&self) -> Option<String> {
+        self.region["slug"].as_str().map(str::to_owned)
     }
 
     pub(crate) fn private_address(&self) -> Option<String> {

@@ -3,12 +3,14 @@
 use std::path::PathBuf;
 
 use clap::Args;
+use clap::parser::ValueSource;
 use machine_cloud::{ClusterNetwork, check_endpoint, credentials, user_data};
 use machine_core::driver::DriverError;
 use machine_driver::CreateRequest;
 use machine_driver::flags::invalid;
 
 use crate::provider::{DropletProvider, MAX_USER_DATA};
+use crate::regions::{self, REGIONS};
 use crate::{DigitalOceanDriver, DropletConfig};
 
 /// The name of the token among the stored credentials.
@@ -26,8 +28,9 @@ pub(crate) struct DigitalOcean {
     /// the disk image below RMACHINE_RELEASE_URL, else Ubuntu 24.04]
     #[arg(long, env = "DIGITALOCEAN_IMAGE", value_name = "IMAGE")]
     digitalocean_image: Option<String>,
-    /// Region
-    #[arg(long, env = "DIGITALOCEAN_REGION", default_value = "nyc3", value_name = "SLUG")]
+    /// Region [default: the cluster's; else nyc3, or another in the USA if it refuses]
+    #[arg(long, env = "DIGITALOCEAN_REGION", default_value = REGIONS[0], hide_default_value = true)]
+    #[arg(value_name = "SLUG")]
     digitalocean_region: String,
     /// Droplet size
     #[arg(long, env = "DIGITALOCEAN_SIZE", default_value = "s-1vcpu-1gb", value_name = "SLUG")]
@@ -115,6 +118,10 @@ impl DigitalOcean {
         if !self.digitalocean_no_cluster_network {
             provider.cluster_network =
                 ClusterNetwork::choose(request, crate::NAME, self.digitalocean_cluster_network)?;
+        }
+        if request.flags.value_source("digitalocean_region") == Some(ValueSource::DefaultValue) {
+            let has_vpc = provider.cluster_network.is_some();
+            provider.allowed_regions = regions::allowed(&image, workstation.cluster().is_some(), has_vpc);
         }
         // Callers of docker-machine pass the token to `create` only.
         let stored = workstation.is_docker_machine().then_some(("digitalocean_access_token", TOKEN));

@@ -1,13 +1,14 @@
-//! Imports our disk image as a custom image, once per URL and region. All machines share the image, so `rm` keeps it,
-//! and `gc` removes it when no machine created from it is left in the store.
+//! Imports our disk image as a custom image, once per URL and region. All machines share the image, and
+//! [`machine_cloud::UploadedImage`] deletes it.
 
 use std::time::Duration;
 
-use machine_cloud::{ApiError, ApiResult, Owner, claims};
+use machine_cloud::{ApiResult, Owner, claims};
 use machine_core::driver::{DriverError, ErrorKind, MachineDir};
 use machine_driver::Resource;
 use serde::Deserialize;
 use serde_json::json;
+use uuid::Uuid;
 
 use crate::client::Client;
 
@@ -48,15 +49,8 @@ impl Client<'_> {
         imported.ok_or_else(|| {
             let error =
                 DriverError::new(ErrorKind::TimedOut, format!("the import of {url} is still pending"));
-            error.hint("try again later: the import continues").into()
+            error.hint("try again later, and check that the URL's server is fast").into()
         })
-    }
-
-    /// Deletes the image from `url` after DigitalOcean has refused the machine's droplet, unless another machine uses it.
-    pub(crate) fn abandon_image(&self, machine: &MachineDir, url: &str, region: &str, error: &ApiError) {
-        let id = claims::id(&name_of(url, region));
-        let delete = |image: &Resource| self.delete(&format!("/v2/images/{}", image.id));
-        claims::abandon_image(self.call, machine, id, error, || self.imported_images(), delete);
     }
 
     /// Lists the images that any store has imported. A droplet snapshot may carry our tags too, so an image is listed
@@ -92,6 +86,11 @@ impl Client<'_> {
             self.send("POST", "/v2/images", &request)?.field("image")
         })
     }
+}
+
+/// Returns the id with which the image from `url` is tagged and claimed in this region.
+pub(crate) fn id_of(url: &str, region: &str) -> Uuid {
+    claims::id(&name_of(url, region))
 }
 
 fn name_of(url: &str, region: &str) -> String {

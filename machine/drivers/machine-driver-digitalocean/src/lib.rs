@@ -16,6 +16,7 @@ mod inventory;
 mod keys;
 mod kind;
 mod provider;
+mod regions;
 mod sizes;
 mod token;
 

@@ -19,6 +19,8 @@ use crate::{DropletConfig, files};
 
 pub(crate) const DROPLET: &str = "droplet";
 pub(crate) const KEY: &str = "ssh_key";
+/// The key of the droplet's region in its record.
+pub(crate) const REGION: &str = "Region";
 /// DigitalOcean's limit on user data, in bytes.
 pub(crate) const MAX_USER_DATA: usize = 64 * 1024;
 
@@ -30,7 +32,9 @@ pub(crate) struct DropletProvider {
     /// The fingerprint of an existing ssh key in the account. If set, the droplet uses that key instead of a new key.
     pub(crate) existing_key: Option<String>,
     pub(crate) cluster_network: Option<ClusterNetwork>,
-    token: Option<String>,
+    /// The regions that a new droplet may be created in. The list is empty if the region is fixed.
+    pub(crate) allowed_regions: &'static [&'static str],
+    pub(crate) token: Option<String>,
     /// The droplet's id. While the id is unknown, the droplet is found by its tag.
     droplet: Cell<Option<u64>>,
 }
@@ -44,6 +48,7 @@ impl DropletProvider {
             user_data: String::new(),
             existing_key: None,
             cluster_network: None,
+            allowed_regions: &[],
             token,
             droplet,
         }
@@ -59,26 +64,41 @@ impl DropletProvider {
         Ok(client.droplets_of(&self.config)?.iter().map(|droplet| droplet.id).min())
     }
 
-    /// Creates the droplet once with `create`. If DigitalOcean refuses it, lists the alternatives and gives up the image.
-    fn request_droplet(
+    /// Creates what a droplet needs in this region, and then the droplet, unless that exists in any region.
+    fn create_in(
         &self,
         client: &Client<'_>,
-        machine: &MachineDir,
-        create: impl Fn() -> ApiResult<u64>,
+        launch: &Launch<'_>,
+        region: &str,
+        user_data: &str,
+        cluster: Option<Owner>,
     ) -> ApiResult<u64> {
-        let DropletConfig { image, region, size, .. } = &self.config;
-        let request =
-            |_: &&String| create_once(client.call, machine, DROPLET, || self.find_droplet(client), &create);
-        let has_members =
-            |network: &ClusterNetwork| network.other_members(machine).is_ok_and(|it| !it.is_empty());
-        let advice = || client.advice(&self.config, self.cluster_network.as_ref().is_some_and(has_members));
-        client.call.try_locations(&format!("a `{size}` droplet"), &[region], request, advice).inspect_err(
-            |error| {
-                if image.contains("://") {
-                    client.abandon_image(machine, image, region, error);
-                }
-            },
-        )
+        let call = client.call;
+        let machine = launch.machine;
+        let tag = self.config.tag();
+        let mut config = DropletConfig { region: region.to_owned(), ..self.config.clone() };
+        config.tags.extend(launch.owner.tags().into_iter().filter(|other| *other != tag));
+        if config.image.contains("://") {
+            let _lock = call.lock_imports(machine)?;
+            config.image = client.import_image(machine, &config.image, region)?.to_string();
+        }
+        let vpc = match self.cluster_network.as_ref().zip(cluster) {
+            Some((network, owner)) => Some(client.prepare_cluster(machine, network, owner, &mut config)?),
+            None => None,
+        };
+        // Keys cannot be tagged, so the tags go in the key's name. For a droplet without a key, DigitalOcean would
+        // email a password.
+        let key_name = launch.owner.tags().join(" ");
+        self.mark_for_cleanup(machine, &key_name)?;
+        let find_key = || client.find_key(&key_name, launch.public_key);
+        let key = match &self.existing_key {
+            Some(fingerprint) => client.existing_key(fingerprint)?,
+            None => {
+                create_once(call, machine, KEY, find_key, || client.create_key(&key_name, launch.public_key))?
+            }
+        };
+        let create = || Ok(client.create_droplet(&config, key, user_data, vpc.as_deref())?.id);
+        create_once(call, machine, DROPLET, || self.find_droplet(client), create)
     }
 
     /// Writes the cleanup file. Every release of rmachine needs this file to remove the machine's resources.
@@ -136,7 +156,8 @@ impl Provider for DropletProvider {
         let client = self.client(call)?;
         self.existing_key.as_deref().map(|fingerprint| client.existing_key(fingerprint)).transpose()?;
         if let Some(network) = &self.cluster_network {
-            client.check_cluster(machine, network, &self.config)?;
+            let named_region = self.allowed_regions.is_empty().then_some(self.config.region.as_str());
+            client.check_cluster(machine, network, self.config.ssh_port, named_region)?;
         }
         self.find_droplet(&client).map(drop)
     }
@@ -145,34 +166,28 @@ impl Provider for DropletProvider {
         let user_data = user_data(launch.ignition.or(Some(&self.user_data)), None, MAX_USER_DATA)?;
         let client = self.client(call)?;
         let machine = launch.machine;
-        let tag = self.config.tag();
-        let mut config = self.config.clone();
-        config.tags.extend(launch.owner.tags().into_iter().filter(|other| *other != tag));
-        if config.image.contains("://") {
-            let _lock = call.lock_imports(machine)?;
-            config.image = client.import_image(machine, &config.image, &config.region)?.to_string();
-        }
-        let vpc = match &self.cluster_network {
-            Some(network) => Some(client.prepare_cluster(machine, network, &mut config)?),
-            None => None,
-        };
-        // Keys cannot be tagged, so the tags go in the key's name. For a droplet without a key, DigitalOcean would
-        // email a password.
-        let key_name = launch.owner.tags().join(" ");
-        self.mark_for_cleanup(machine, &key_name)?;
-        let find_key = || client.find_key(&key_name, launch.public_key);
-        let key = match &self.existing_key {
-            Some(fingerprint) => client.existing_key(fingerprint)?,
-            None => {
-                create_once(call, machine, KEY, find_key, || client.create_key(&key_name, launch.public_key))?
+        // The lock is held until the droplet exists, because the cluster's first droplet decides the region of all.
+        let entered =
+            self.cluster_network.as_ref().map(|network| network.enter(call, machine)).transpose()?;
+        let cluster = entered.as_ref().map(|(owner, _lock)| *owner);
+        let regions = self.regions(&client, cluster)?;
+        let mut previous: Option<String> = None;
+        let request = |region: &String| {
+            if let Some(refused) = previous.replace(region.clone()) {
+                self.leave_region(&client, machine, &refused, cluster)?;
             }
+            self.create_in(&client, launch, region, &user_data, cluster)
         };
-        let create = || Ok(client.create_droplet(&config, key, &user_data, vpc.as_deref())?.id);
-        let id = self.request_droplet(&client, machine, create)?;
+        let has_members =
+            |network: &ClusterNetwork| network.other_members(machine).is_ok_and(|it| !it.is_empty());
+        let size = &self.config.size;
+        let advice = || client.advice(size, &regions, self.cluster_network.as_ref().is_some_and(has_members));
+        let id = call.try_locations(&format!("a `{size}` droplet"), &regions, request, advice)?;
+        drop(entered);
         self.droplet.set(Some(id));
         // Names are not unique here, so a request that took effect very late leaves a second droplet.
         client
-            .droplets_of(&config)?
+            .droplets_of(&self.config)?
             .iter()
             .filter(|it| it.id != id)
             .try_for_each(|it| client.delete_droplet(it.id))
@@ -197,6 +212,13 @@ impl Provider for DropletProvider {
             ssh_user: self.config.ssh_user.clone(),
             ..Server::default()
         }))
+    }
+
+    fn chosen_location(&self, call: &Call<'_>, _machine: &MachineDir) -> ApiResult<Option<(&str, String)>> {
+        let (false, Some(id)) = (self.allowed_regions.is_empty(), self.droplet.get()) else {
+            return Ok(None);
+        };
+        Ok(self.client(call)?.droplet(id)?.region().map(|region| (REGION, region)))
     }
 
     fn power(&self, call: &Call<'_>, _machine: &MachineDir, server: &Server, power: Power) -> ApiResult<()> {

@@ -18,6 +18,7 @@ pub use inventory::{Inventory, Resource};
 use machine_core::driver::{Driver, DriverError, MachineDir};
 pub use request::{CreateRequest, Workstation};
 use serde_json::Value;
+use uuid::Uuid;
 
 /// A kind of driver that `create --driver` can select.
 pub trait DriverKind: Sync {
@@ -63,6 +64,12 @@ pub trait DriverKind: Sync {
     fn inventory(&self, _flags: &ArgMatches) -> Result<Box<dyn Inventory>, DriverError> {
         Err(DriverError::unsupported(self.info().name, "list of resources")
             .hint("`rmachine gc` without `-d` retries the removals that failed"))
+    }
+
+    /// If the driver uploads a disk image for this stored machine, returns the id with which that image is tagged, and
+    /// the account that holds it. Sends no request.
+    fn uploaded_image(&self, _machine: &MachineDir, _data: &Value) -> Option<(Uuid, Box<dyn Inventory>)> {
+        None
     }
 }
 

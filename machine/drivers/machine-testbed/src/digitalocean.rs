@@ -173,7 +173,7 @@ impl DigitalOceanMock {
         }
         let key = &self.keys.get(&body["ssh_keys"][0].as_u64()?)?["public_key"];
         let host = match body["image"].as_u64().and_then(|id| self.images.get(&id)) {
-            Some(image) if image["status"] == "available" => {
+            Some(image) if image["status"] == "available" && image["region"] == body["region"] => {
                 self.user_data = body["user_data"].as_str()?.to_owned();
                 Host::boot(Host::random_address(), body["user_data"].as_str()?)
             }
@@ -182,14 +182,16 @@ impl DigitalOceanMock {
         };
         self.tags.extend(body["tags"].as_array()?.iter().filter_map(|tag| Some(tag.as_str()?.to_owned())));
         let mut object = self.new_object(body, "new");
+        let region = object["region"].take();
+        object["region"] = json!({ "slug": region });
         let response = Response::ok(json!({ "droplet": object }));
-        if object["region"] != "offline" {
+        if region != "offline" {
             object["networks"]["v4"] = json!([
                 { "ip_address": "10.10.0.5", "type": "private" },
                 { "ip_address": host.address, "type": "public" },
             ]);
         }
-        let last = if object["region"] == "stuck" { "new" } else { "active" };
+        let last = if region == "stuck" { "new" } else { "active" };
         let upcoming = vec![last, "new", "new", INVISIBLE, INVISIBLE];
         self.droplets.insert(self.last_id, Droplet { object, upcoming, locked: 5, _host: host });
         Some(response)
@@ -219,7 +221,7 @@ impl Droplet {
 fn sizes() -> [Value; 4] {
     [
         ("s-1vcpu-512mb-10gb", 512, 4.0, &["nyc3"][..]),
-        ("s-1vcpu-1gb", 1024, 6.0, &["ams3", "fra1", "nyc3"]),
+        ("s-1vcpu-1gb", 1024, 6.0, &["ams3", "fra1", "nyc1", "nyc3", "sfo3"]),
         ("s-1vcpu-1gb-amd", 1024, 7.0, &["ams3"]),
         ("s-1vcpu-2gb", 2048, 12.0, &["ams3", "nyc3"]),
     ]

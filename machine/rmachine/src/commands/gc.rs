@@ -8,10 +8,10 @@ use machine_control::confirm::ask;
 use machine_control::context::Context;
 use machine_control::drivers;
 use machine_control::failure::Failure;
-use machine_control::machine::Machine;
 use machine_driver::{Inventory, Resource};
 use uuid::Uuid;
 
+use crate::aftermath::leftovers;
 use crate::driver_flags::DriverFlags;
 
 /// Flags of `gc`.
@@ -57,16 +57,14 @@ fn retry_removals(context: &Context, args: &Gc) -> Result<Vec<Failure>, Failure>
     }
     let results = leftovers.into_iter().map(|(store, record)| {
         let name = record.name.clone();
-        let id = record.id;
-        if !args.forget {
-            let removed =
-                Machine::in_store(&store, record).and_then(|mut it| it.remove_resources(context.cancel()));
-            removed.map_err(|failure| {
+        if args.forget {
+            context.store.forget_leftover(record.id)?;
+        } else {
+            leftovers::remove(context, &store, record).map_err(|failure| {
                 let hint = "if it is gone at its provider, `rmachine gc --forget` drops it";
                 failure.within(&format!("`{name}` is not removed")).hint(hint)
             })?;
         }
-        context.store.forget_leftover(id)?;
         eprintln!("{} {name}", if args.forget { "Forgot" } else { "Removed" });
         Ok(())
     });

@@ -19,6 +19,7 @@ use machine_types::{HostOptions, MachineName, State};
 use machine_workstation::{ports, socket};
 use serde_json::{Value, json};
 
+use crate::aftermath::leftovers;
 use crate::commands::power::lost_its_switch;
 use crate::commands::show::engine_version;
 use crate::table::align;
@@ -129,6 +130,7 @@ pub(crate) fn run(context: &Context, args: &Ls) -> Result<ExitCode, Failure> {
                 eprintln!("note: `{}` is emulated: {reason}", machine.place.name);
             }
         }
+        leftovers::warn(context);
     }
     Ok(ExitCode::SUCCESS)
 }

@@ -25,6 +25,7 @@ use machine_types::MachineName;
 use machine_workstation::{autostart, socket};
 use uuid::Uuid;
 
+use crate::aftermath::Aftermath;
 use crate::volumes::departure::{Action, DestroyVolumes, Request};
 
 /// Flags of `rm`.
@@ -70,10 +71,12 @@ pub(crate) fn run(context: &Context, args: &Rm) -> Result<ExitCode, Failure> {
         return Ok(ExitCode::SUCCESS);
     }
     volumes.evacuate(context)?;
+    let aftermath = Aftermath::of(context, &machines);
     let mut errors = Vec::from_iter(removal.perform(context).err());
     if errors.is_empty() || !machines.iter().any(|name| context.store.exists(name)) {
         errors.extend(volumes.settle(context).err());
     }
+    aftermath.settle(context, answer);
     Failure::join(errors).map_or(Ok(ExitCode::SUCCESS), Err)
 }
 

@@ -43,8 +43,8 @@ const EXPECTED: &[Expectation] = &[
     ("amazonec2: a new account is not verified yet", "a", Some("when AWS has sent its email")),
     ("amazonec2: a free account gets only some types", "a", Some("upgrade the account's plan")),
     ("amazonec2: the account is at its limit", "a", Some("Service Quotas")),
-    ("digitalocean: a region is closed to new customers", "nyc3", Some("in ams3, fra1: $6.00")),
-    (REGION_LACKS_SIZE, "nyc3", Some("a `s-1vcpu-1gb` droplet is not available in nyc3")),
+    ("digitalocean: a region is closed to new customers", "nyc3 nyc1", None),
+    (REGION_LACKS_SIZE, "nyc3 nyc1", None),
     ("digitalocean: the team is at its limit", "nyc3", Some("raise the team's droplet limit")),
     ("digitalocean: a size is locked", "nyc3", Some("unlock this one")),
 ];
@@ -113,8 +113,11 @@ impl<S: Service> Cloud<S> {
             assert!(format!("{error} {}", error.hint).contains(problem), "{name}: {error:?}");
             assert_eq!(self.mock.resources(), [""; 0], "{name}");
         } else {
-            let settings = &result.expect(name)["ProviderSettings"];
-            let stored = settings["ServerLocation"].as_str().or(settings["Zone"].as_str());
+            let data = result.expect(name);
+            let settings = &data["ProviderSettings"];
+            let stored = [&settings["ServerLocation"], &settings["Zone"], &data["Region"]]
+                .into_iter()
+                .find_map(Value::as_str);
             assert_eq!(stored, attempts.rsplit(' ').next(), "{name}");
             crate::faults::assert_one_of_each(&self.mock);
         }
@@ -245,9 +248,9 @@ fn a_refusal_lists_what_is_in_stock_with_its_price() {
     assert_eq!(error.hint.lines().skip(1).collect::<Vec<_>>(), expected[1..]);
     assert_eq!(cloud.mock.resources().len(), 2 + 3);
 
-    let error = ocean(REGION_LACKS_SIZE).create(&Fixture::default(), "").unwrap_err();
+    let error = ocean(REGION_LACKS_SIZE).create(&Fixture::default(), "region=nyc3").unwrap_err();
     let expected = [
-        "  s-1vcpu-1gb (1 vCPU, 1 GB) in ams3, fra1: $6.00 a month",
+        "  s-1vcpu-1gb (1 vCPU, 1 GB) in ams3, fra1, nyc1, sfo3: $6.00 a month",
         "  s-1vcpu-2gb (1 vCPU, 2 GB) in nyc3: $12.00 a month",
     ];
     assert_eq!(error.hint.lines().skip(1).collect::<Vec<_>>(), expected);
@@ -308,28 +311,30 @@ fn save_as_member(fixture: &Fixture, driver: &str, data: &Value) {
     machine_store::Store::at(&machine.store).unwrap().save(&record).unwrap();
 }
 
-/// Checks that a refused machine deletes its image, unless another machine uses it.
-fn image_is_abandoned<S: Service>(cloud: &Cloud<S>, habit: &str, flags: &str, has_image: fn(&S) -> bool) {
+#[test]
+fn a_cluster_of_droplets_takes_its_network_and_its_image_to_the_region_that_accepts() {
+    let cloud = ocean(REGION_LACKS_SIZE);
     let first = first_of_cluster();
-    cloud.show(habit);
-    cloud.create(&first, flags).unwrap_err();
-    assert!(!has_image(&cloud.mock.world().service));
-    assert_eq!(cloud.mock.resources(), [""; 0]);
-
+    let flag = "image=https://releases.example/disk.qcow2.gz";
+    let data = cloud.create(&first, flag).unwrap();
+    assert_eq!(cloud.attempts(), "nyc3 nyc1");
+    save_as_member(&first, "digitalocean", &data);
     cloud.show("");
-    cloud.create(&first, flags).unwrap();
-    cloud.show(habit);
-    let mut second = first.beside("b");
-    second.hostos = true;
-    for fixture in [second, first_of_cluster()] {
-        cloud.create(&fixture, flags).unwrap_err();
-        assert!(has_image(&cloud.mock.world().service));
-    }
+    assert_eq!(cloud.create(&first.beside("b"), flag).unwrap()["Region"], "nyc1");
+    assert_eq!(cloud.attempts(), "nyc1");
+    assert!(cloud.create(&first.beside("c"), "region=nyc3").unwrap_err().hint.contains("region nyc1"));
+
+    let world = cloud.mock.world();
+    let own_vpcs = world.service.vpcs.iter().filter(|vpc| vpc["description"].is_string());
+    let regions: Vec<&Value> =
+        own_vpcs.chain(world.service.images.values()).map(|it| &it["region"]).collect();
+    assert_eq!(regions, ["nyc1", "nyc1"]);
 }
 
 #[test]
-fn a_refused_machine_leaves_no_billed_image() {
-    image_is_abandoned(&ec2(""), REGION_LACKS_TYPE, "", |mock| mock.resources().contains(&"image"));
-    let flag = "image=https://releases.example/disk.qcow2.gz";
-    image_is_abandoned(&ocean(""), REGION_LACKS_SIZE, flag, |mock| !mock.images.is_empty());
+fn a_droplet_is_requested_only_where_its_size_is_listed() {
+    let cloud = ocean(REGION_LACKS_SIZE);
+    let error = cloud.create(&Fixture::default(), "size=s-1vcpu-2gb").unwrap_err();
+    assert_eq!(cloud.attempts(), "nyc3");
+    assert!(error.hint.contains("in ams3: $12.00"), "{error:?}");
 }

@@ -18,6 +18,7 @@ use serde_json::{Value, json};
 use super::observe::{ANSWER_TIMEOUT, fleet_id};
 use super::volumes::Consequences;
 use super::{Run, arguments, digests, objects, options};
+use crate::aftermath::Aftermath;
 use crate::commands::create::{self, Create};
 use crate::commands::set::{self, Set};
 use crate::commands::{self, power, reinstall, rm, upgrade};
@@ -210,7 +211,10 @@ fn reinstall(run: &Run<'_>, name: &MachineName) -> Result<ExitCode, Failure> {
 fn remove(run: &Run<'_>, name: &MachineName) -> Result<ExitCode, Failure> {
     // Dropping `_turn` publishes the removal, before a new machine takes the name.
     let _turn = turn::take(run.context, run.cluster, "apply")?;
-    rm::remove_confirmed(run.context, name)
+    let aftermath = Aftermath::of(run.context, slice::from_ref(name));
+    let code = rm::remove_confirmed(run.context, name)?;
+    aftermath.settle(run.context, Answer::Yes);
+    Ok(code)
 }
 
 pub(super) fn noun(role: Role) -> &'static str {

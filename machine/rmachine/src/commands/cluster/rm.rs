@@ -9,7 +9,7 @@ use std::time::Duration;
 use clap::Args;
 use machine_cluster::users::{self, Role};
 use machine_cluster::{cluster, detached, joined, keys, kubernetes, roster, turn};
-use machine_control::confirm::ask;
+use machine_control::confirm::{Answer, ask};
 use machine_control::context::Context;
 use machine_control::failure::Failure;
 use machine_control::joined::provider;
@@ -17,6 +17,7 @@ use machine_control::machine::Machine;
 use machine_driver::Scope;
 use machine_types::MachineName;
 
+use crate::aftermath::Aftermath;
 use crate::commands::rm::remove_all;
 use crate::volumes::departure::{Action, DestroyVolumes, Request};
 
@@ -82,12 +83,14 @@ pub(super) fn run(context: &Context, args: &Remove) -> Result<ExitCode, Failure>
             confirm(name, &fates)?;
         }
     }
+    let aftermath = Aftermath::of(context, &machines);
     let left_over = if machines.is_empty() { Vec::new() } else { remove_all(context, &machines)? };
     if keys::is_login(&directory) {
         roster::log_out(context, name)?;
     } else {
         remove_directory(context, name)?;
     }
+    aftermath.settle(context, if args.force { Answer::Yes } else { Answer::Open });
     if !left_over.is_empty() {
         return Err(Failure::new(format!("the provider may still run and bill {}", left_over.join(", "))).hint(
             "`rmachine gc` tries again where a hint above says so, and needs the provider's credentials; delete the \

@@ -10,6 +10,8 @@ use machine_control::ssh;
 use machine_core::driver::Cancel;
 use machine_core::files;
 
+use crate::aftermath::Image;
+
 /// The number of lines of a unit's log that are shown.
 const LINES: usize = 8;
 /// The number of log lines to read. It is large enough for a unit that was restarted several times before it counted as
@@ -31,6 +33,7 @@ pub(super) fn undo(context: &Context, mut machine: Machine, mut failure: Failure
             add_hint(&mut failure, &format!("its console log has more: {log}"));
         }
     }
+    let image = Image::of(&machine);
     // This must happen even after Ctrl-C.
     let removed = machine.remove_resources(&Cancel::default());
     let gone = removed.and_then(|()| Ok(context.store.remove(&name)?));
@@ -44,6 +47,8 @@ pub(super) fn undo(context: &Context, mut machine: Machine, mut failure: Failure
             &mut failure,
             &format!("`rmachine rm {name}` tries again; `rm -f` frees the name in any case"),
         );
+    } else if let Some(image) = image {
+        image.delete();
     }
     failure
 }

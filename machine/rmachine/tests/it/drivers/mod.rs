@@ -1,6 +1,7 @@
 //! Tests drivers through the command line, against mocks on loopback. rmachine runs with an empty environment, so it
 //! cannot find a real account.
 
+mod bills;
 mod clouds;
 mod credentials;
 mod formats;
