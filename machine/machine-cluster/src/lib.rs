@@ -65,3 +65,4 @@ pub mod turn;
 pub mod unfinished;
 pub mod upgrades;
 pub mod users;
+mod vpc;

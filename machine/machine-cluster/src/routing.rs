@@ -148,6 +148,9 @@ pub fn address_in(
         return Ok(flag);
     }
     match private_at {
+        None if crate::vpc::has_only_private_neighbours(context, cluster, machine) => {
+            Ok(Some(PeerAddress::Private))
+        }
         None => Ok((is_in_network && cluster.others(name).next().is_none()).then_some(PeerAddress::Private)),
         Some(driver) if is_in_network && driver == machine.record.driver_name => {
             Ok(Some(PeerAddress::Private))

@@ -11,7 +11,7 @@ use std::{fs, io};
 use machine_core::driver::{DriverError, MachineDir};
 use machine_store::Store;
 use ring::digest::{SHA256, digest};
-use uuid::{Builder, Uuid};
+use uuid::{Builder, Uuid, Version};
 
 use crate::{ApiError, ApiResult, Call, Owner};
 
@@ -22,6 +22,12 @@ const CLAIM_PREFIX: &str = "uses-";
 pub fn id(name: &str) -> Uuid {
     let hash = digest(&SHA256, name.as_bytes());
     Builder::from_custom_bytes(*hash.as_ref().first_chunk().expect("a digest has 32 bytes")).into_uuid()
+}
+
+/// Returns whether an id in a tag comes from [`id`]. A machine's id is random, and so has another version.
+#[must_use]
+pub fn is_shared(id: Uuid) -> bool {
+    id.get_version() == Some(Version::Custom)
 }
 
 /// Returns the owner tags of the shared resources with this id, without claiming them.

@@ -44,9 +44,15 @@ impl ClusterNetwork {
             }
             None => return Ok(None),
         };
-        let network = Self { id: claims::id(&format!("{driver} cluster {cluster}")), cluster };
+        let network = Self { id: Self::id_of(driver, &cluster), cluster };
         let exists = claims::all(&request.machine.store)?.contains(&network.id);
         Ok((has_flag || exists || request.workstation.wants_hostos()).then_some(network))
+    }
+
+    /// Returns the id with which a driver tags the shared resources of every cluster that has this name.
+    #[must_use]
+    pub fn id_of(driver: &str, cluster: &MachineName) -> Uuid {
+        claims::id(&format!("{driver} cluster {cluster}"))
     }
 
     /// The cluster's name.

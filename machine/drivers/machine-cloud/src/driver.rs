@@ -12,13 +12,16 @@ use machine_driver::{Arch, CreateRequest};
 use machine_provision::{
     Shell, check_engine, generate_login_key, host_arch, hostbox_for, provision_host, wait_for_login,
 };
+use machine_store::Store;
 use machine_types::{MachineName, State};
 use serde_json::Value;
 
 use crate::credentials::{self, Secrets};
 use crate::firewall::ClusterFirewall;
 use crate::record::ServerRecord;
-use crate::{ApiResult, Call, Launch, Owner, Power, Provider, Server, System, Timing, account, cleanup};
+use crate::{
+    ApiResult, Call, Launch, Owner, Power, Provider, Server, System, Timing, account, cleanup, created,
+};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -135,6 +138,7 @@ impl ServerDriver {
             // and lose track of the first.
             account::verify(&call, machine, self.provider.as_ref())?;
         }
+        created::record(machine)?;
         credentials::save(machine, &self.secrets)?;
         let public_key = &generate_login_key(machine)?;
         call.step("creating the server");
@@ -361,7 +365,10 @@ impl Driver for ServerDriver {
             ))
             .hint("delete it at the provider, then run this command again"));
         }
-        self.server_id = None;
+        // A server that never ran may still appear, and `gc` must then recognise it.
+        if let (Some(_), Ok(store)) = (self.server_id.take(), Store::at(&machine.store)) {
+            created::forget(&store, machine.id);
+        }
         self.record.get_mut().provider_id = None;
         Ok(())
     }

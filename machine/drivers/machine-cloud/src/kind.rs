@@ -38,6 +38,11 @@ pub trait Cloud: Provider + Args + Serialize + DeserializeOwned + 'static {
     /// omitted.
     fn resources(&self, call: &Call<'_>, machine: Option<Uuid>) -> ApiResult<Vec<Resource>>;
 
+    /// See [`Inventory::servers_of_cluster`].
+    fn servers_of_cluster(&self, _call: &Call<'_>, _cluster: &str) -> ApiResult<Vec<Resource>> {
+        Ok(Vec::new())
+    }
+
     /// Deletes a resource, and succeeds if it is gone already.
     fn delete(&self, call: &Call<'_>, resource: &Resource) -> ApiResult<()>;
 
@@ -149,6 +154,10 @@ struct Account<C> {
 impl<C: Cloud> Inventory for Account<C> {
     fn list(&self, cancel: &Cancel) -> Result<Vec<Resource>, DriverError> {
         Ok(self.cloud.resources(&Call { cancel, observer: None, timing: self.timing }, None)?)
+    }
+
+    fn servers_of_cluster(&self, cancel: &Cancel, cluster: &str) -> Result<Vec<Resource>, DriverError> {
+        Ok(self.cloud.servers_of_cluster(&Call { cancel, observer: None, timing: self.timing }, cluster)?)
     }
 
     fn delete(&self, cancel: &Cancel, resource: &Resource) -> Result<(), DriverError> {

@@ -10,6 +10,7 @@ mod call;
 pub mod claims;
 pub mod cleanup;
 mod cluster_network;
+pub mod created;
 pub mod credentials;
 mod driver;
 mod error;

@@ -9,7 +9,7 @@ use machine_core::driver::MachineDir;
 use crate::api::{Api, Query};
 use crate::image::{self, Image};
 use crate::network::Subnet;
-use crate::provider::{INSTANCE, KEY_PAIR, instances, key_pairs};
+use crate::provider::{CLUSTER_TAG, INSTANCE, KEY_PAIR, instances, key_pairs};
 use crate::{AmazonEc2, firewall, network};
 
 pub(crate) const MAX_USER_DATA: usize = 16 * 1024;
@@ -64,6 +64,7 @@ fn advice(settings: &AmazonEc2) -> String {
 fn tags(settings: &AmazonEc2, launch: &Launch<'_>) -> Vec<(String, String)> {
     let mut tags = std::collections::BTreeMap::from([("Name".to_owned(), launch.machine.name.to_string())]);
     tags.extend(settings.tags.chunks_exact(2).map(|pair| (pair[0].clone(), pair[1].clone())));
+    tags.extend(settings.cluster.clone().map(|cluster| (CLUSTER_TAG.to_owned(), cluster)));
     tags.extend(launch.owner.labels());
     tags.into_iter().collect()
 }

@@ -29,6 +29,8 @@ pub(crate) const KEY_PAIR: &str = "key-pair";
 pub(crate) const GROUP: &str = "security-group";
 pub(crate) const IMAGE: &str = "image";
 pub(crate) const SNAPSHOT: &str = "snapshot";
+/// The key of the tag with the name of the cluster that an instance was created in.
+pub(crate) const CLUSTER_TAG: &str = "rmachine-cluster";
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -308,6 +310,7 @@ impl Cloud for AmazonEc2 {
 
     fn configure(&mut self, request: &CreateRequest<'_>) -> Result<(), DriverError> {
         self.for_cluster = request.switch.is_some();
+        self.cluster = request.workstation.cluster();
         // Templates for docker-machine write `flag=` for a flag that is not set.
         for value in [
             &mut self.ami,
@@ -375,6 +378,19 @@ impl Cloud for AmazonEc2 {
             resources.extend(own_image::resources(&api)?);
         }
         Ok(resources)
+    }
+
+    fn servers_of_cluster(&self, call: &Call<'_>, cluster: &str) -> ApiResult<Vec<Resource>> {
+        let all = instances(&Api::new(self, call)?, Query::new("DescribeInstances").owned_by(None))?;
+        let members = all.iter().filter(|it| it.tag_set.get(CLUSTER_TAG) == Some(cluster));
+        let resource = |it: &Instance| {
+            Some(it.tag_set.owner()?.resource(
+                INSTANCE,
+                &it.instance_id,
+                it.tag_set.get("Name").unwrap_or_default(),
+            ))
+        };
+        Ok(members.filter_map(resource).collect())
     }
 
     fn delete(&self, call: &Call<'_>, resource: &Resource) -> ApiResult<()> {

@@ -41,6 +41,10 @@ pub struct AmazonEc2 {
     /// Whether the machine is created for a cluster.
     #[arg(skip)]
     pub(crate) for_cluster: bool,
+    /// The name of that cluster, with which the instance is tagged.
+    #[arg(skip)]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) cluster: Option<String>,
     /// Region [default: as for the AWS CLI, else us-east-1]
     #[arg(id = "amazonec2-region", long, env = "AWS_DEFAULT_REGION")]
     #[arg(default_value = REGION, hide_default_value = true, value_name = "REGION")]

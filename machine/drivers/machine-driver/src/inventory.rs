@@ -20,10 +20,23 @@ pub struct Resource {
     pub store: Option<Uuid>,
 }
 
+impl Resource {
+    /// Returns whether the resource is a server, going by the terms of the built-in drivers' providers.
+    #[must_use]
+    pub fn is_server(&self) -> bool {
+        ["droplet", "instance", "server", "vm"].contains(&self.kind.as_str())
+    }
+}
+
 /// The tagged resources of one account.
 pub trait Inventory {
     /// Every resource that is tagged with a machine id, in an order in which they can be deleted.
     fn list(&self, cancel: &Cancel) -> Result<Vec<Resource>, DriverError>;
+
+    /// Lists the servers that are tagged with this cluster's name, if the driver sets such a tag.
+    fn servers_of_cluster(&self, _cancel: &Cancel, _cluster: &str) -> Result<Vec<Resource>, DriverError> {
+        Ok(Vec::new())
+    }
 
     /// Deletes a resource, and succeeds if it is gone already.
     fn delete(&self, cancel: &Cancel, resource: &Resource) -> Result<(), DriverError>;

@@ -1,9 +1,11 @@
 //! `rmachine apply`: reads a cluster's file, observes the cluster, and performs the plan that `apply-core` computes. It
 //! then observes and plans again, so a run succeeds only if a second run would change nothing.
 
+mod addresses;
 mod backups;
 mod checks;
 mod digests;
+mod existing;
 pub(super) mod export;
 mod host;
 mod input;
@@ -79,7 +81,8 @@ pub(crate) struct Apply {
     /// address, and never writes to the bucket
     #[arg(long, requires = "restore")]
     rehearsal: bool,
-    /// Confirm that the cluster does not exist yet, which allows erasing its servers
+    /// Confirm that the cluster does not exist yet. This allows erasing servers that
+    /// run no cluster, and creating it beside a cluster of the same name
     #[arg(long)]
     new: bool,
     /// Apply only the machines, for example before a restore or `image push`

@@ -1,14 +1,18 @@
 //! `rmachine gc`: removes the resources that deleted machines left at their providers.
 
+mod selection;
+
 use std::collections::BTreeSet;
 use std::process::ExitCode;
 
 use clap::Args;
+use machine_cloud::created;
 use machine_control::confirm::ask;
 use machine_control::context::Context;
 use machine_control::drivers;
 use machine_control::failure::Failure;
 use machine_driver::{Inventory, Resource};
+use selection::Selection;
 use uuid::Uuid;
 
 use crate::aftermath::leftovers;
@@ -22,7 +26,7 @@ pub(crate) struct Gc {
     /// --driver, gc retries the removals that failed during `rm -f`
     #[arg(long, short)]
     driver: Option<String>,
-    /// Include resources from other storage paths, even machines that are in use
+    /// Include resources from other storage paths, with a question for each server
     #[arg(long, requires = "driver")]
     all_stores: bool,
     /// Forget the machines that `rm -f` could not remove, instead of retrying
@@ -78,13 +82,31 @@ fn search(context: &Context, args: &Gc, inventory: &dyn Inventory) -> Result<Vec
     let in_use = ids_in_use(context)?;
     let store = context.store.id()?;
     let unused = resources.into_iter().filter(|resource| !in_use.contains(&resource.machine));
-    let (ours, others): (Vec<_>, Vec<_>) = unused.partition(|it| args.all_stores || it.store == Some(store));
-    if !others.is_empty() {
-        eprintln!("note: skipped {} of other stores; `--all-stores --dry-run` lists them", others.len());
+    // An external driver's servers are its own affair, so only their tags count.
+    let is_built_in = drivers::BUILT_IN.iter().any(|kind| Some(kind.info().name) == args.driver.as_deref());
+    let selection = Selection::new(unused.collect(), store, |id| {
+        !is_built_in || created::is_recorded(&context.store, id)
+    });
+    let mut ours = if args.all_stores { selection.all().to_vec() } else { selection.own() };
+    let skipped = selection.all().len() - ours.len();
+    if skipped > 0 {
+        eprintln!("note: skipped {skipped} of other stores; `--all-stores --dry-run` lists them");
     }
     let describe = |resource: &Resource| format!("{} {} ({})", resource.kind, resource.name, resource.id);
     if !confirm(args, ours.iter().map(describe).collect())? {
         return Ok(Vec::new());
+    }
+    if args.all_stores && !args.yes {
+        let mut kept = Vec::new();
+        for server in selection.foreign_servers() {
+            if !ask(&format!(
+                "Another storage path may be using {}. Destroy it with its data?",
+                describe(server)
+            ))? {
+                kept.push(server);
+            }
+        }
+        ours.retain(|resource| !Selection::is_needed_by(resource, &kept));
     }
     let results = ours.iter().map(|resource| {
         // A `create` may have begun to use the resource while we were waiting for confirmation.
@@ -93,6 +115,9 @@ fn search(context: &Context, args: &Gc, inventory: &dyn Inventory) -> Result<Vec
             return Ok(());
         }
         inventory.delete(context.cancel(), resource)?;
+        if resource.is_server() {
+            created::forget(&context.store, resource.machine);
+        }
         eprintln!("Removed {}", describe(resource));
         Ok(())
     });
@@ -101,7 +126,7 @@ fn search(context: &Context, args: &Gc, inventory: &dyn Inventory) -> Result<Vec
 
 /// Returns the ids of the store's machines and of their shared resources. Fails if a record is unreadable: that
 /// machine's resources would look unused.
-fn ids_in_use(context: &Context) -> Result<BTreeSet<Uuid>, Failure> {
+pub(super) fn ids_in_use(context: &Context) -> Result<BTreeSet<Uuid>, Failure> {
     let mut ids = BTreeSet::new();
     for name in context.store.names()? {
         match context.store.load(&name) {

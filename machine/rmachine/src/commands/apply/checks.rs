@@ -13,7 +13,7 @@ use uuid::Uuid;
 
 use super::host::JOINED;
 use super::observe::has_record;
-use super::{Run, steps, users};
+use super::{Run, existing, steps, users};
 use crate::commands::create::{Create, from_file};
 use crate::commands::{set, tools};
 
@@ -90,6 +90,15 @@ fn creation(
             run.cluster, names[0]
         ))
         .hint("if the cluster exists, run `rmachine cluster login` first; otherwise add `--new`"));
+    }
+    if !is_known {
+        if may_destroy {
+            // The server of a machine that has a record here belongs to an interrupted run of this storage path.
+            let unrecorded =
+                Vec::from_iter(names.iter().filter(|name| !run.context.store.exists(name)).cloned());
+            existing::check_servers(run, group, kind, &create, &unrecorded)?;
+        }
+        existing::check_account(run, group, &create)?;
     }
     for name in names {
         let name = if !has_record(run.context, name)? {

@@ -17,7 +17,7 @@ use serde_json::{Value, json};
 
 use super::observe::{ANSWER_TIMEOUT, fleet_id};
 use super::volumes::Consequences;
-use super::{Run, arguments, digests, objects, options};
+use super::{Run, addresses, arguments, digests, objects, options};
 use crate::aftermath::Aftermath;
 use crate::commands::create::{self, Create};
 use crate::commands::set::{self, Set};
@@ -97,6 +97,7 @@ fn create_machines(run: &Run<'_>, names: &[MachineName]) -> Result<(), Failure> 
     if group.setting("timeout").is_none() {
         create.timeout = create.timeout.max(run.timeout.as_secs());
     }
+    create.cluster_address = create.cluster_address.or(addresses::of_first_machines(run)?);
     for name in names {
         create.from_file.options.insert(name.clone(), json!(digests::desired(run, name)).to_string());
     }

@@ -1,4 +1,4 @@
-//! Tests that nothing stays billed unnoticed, and that `gc` and `apply` recognise what other storage paths have created.
+//! Tests that nothing stays billed unnoticed, and that `gc` recognises what other storage paths have created.
 
 use std::fs::File;
 use std::io::Write as _;
@@ -95,4 +95,37 @@ fn a_server_that_a_forced_removal_left_is_listed_and_deleted_by_the_next_removal
     assert!(home.run("rm -y b").err.contains("Removed the server of `a`"));
     assert_eq!(mock.resources(), [""; 0]);
     assert!(!home.run("ls").err.contains("billed"));
+}
+
+#[test]
+fn gc_in_a_copy_of_the_storage_path_spares_the_servers_of_the_original() {
+    let original = Home::new();
+    let copy = Home::new();
+    let mock = Mock::<HetznerMock>::start();
+    let driver = flags("hetzner", &mock);
+    original.ok(&format!("create {driver} before"));
+    let mut cp = std::process::Command::new("cp");
+    assert!(cp.arg("-a").arg(original.path(".docker")).arg(copy.path("")).status().unwrap().success());
+    original.ok(&format!("create {driver} after"));
+    copy.ok(&format!("create {driver} lost"));
+    std::fs::remove_dir_all(copy.machine("lost")).unwrap();
+
+    assert_eq!(original.ok(&format!("gc {driver} -y")), "");
+    let removed = copy.ok(&format!("gc {driver} -y"));
+    assert!(removed.starts_with("server lost (") && removed.lines().count() == 2, "{removed}");
+    assert_eq!(mock.resources(), ["server", "server", "key", "key"]);
+}
+
+#[test]
+fn gc_asks_for_each_server_of_another_storage_path() {
+    let colleague = Home::new();
+    let mock = Mock::<HetznerMock>::start();
+    let driver = flags("hetzner", &mock);
+    for name in ["used", "unused"] {
+        colleague.ok(&format!("create {driver} {name}"));
+    }
+    let output = Home::new().answer(&format!("gc {driver} --all-stores"), "y\nn\ny\n");
+    assert!(output.err.contains("may be using server used ("), "{}", output.err);
+    assert_eq!(mock.resources(), ["server", "key"]);
+    colleague.ok("config used");
 }

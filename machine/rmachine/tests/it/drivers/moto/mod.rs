@@ -10,6 +10,7 @@ mod creator;
 mod database;
 mod deploy;
 mod drains;
+mod first_apply;
 mod guides;
 mod hetzner;
 mod images;
