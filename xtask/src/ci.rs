@@ -12,6 +12,7 @@ mod catalog;
 mod doc_examples;
 mod needs;
 mod nextest;
+mod real;
 mod results;
 mod runner;
 mod source;
@@ -73,6 +74,8 @@ pub(crate) struct Args {
     minutes: Option<u32>,
     /// Run only tests whose name contains FILTER, including long tests
     filter: Vec<String>,
+    #[command(flatten)]
+    account: real::Args,
 }
 
 impl Args {
@@ -162,6 +165,9 @@ impl Build {
 
 /// Runs the selected tests. A failed build ends the run, but a failed test does not.
 pub(crate) fn run(args: &Args) -> Result<()> {
+    if let Some(driver) = &args.account.real {
+        return real::run(&args.account, driver);
+    }
     if args.quick {
         let mut progress = Progress::new();
         let outcome = quick::run(args.since.as_deref(), &mut progress);

@@ -170,6 +170,20 @@ impl S3 {
         }
     }
 
+    /// Deletes every object below the location, and returns their number. Refuses a location without a prefix.
+    pub async fn delete_all(&self) -> Result<usize> {
+        ensure!(
+            !self.key("").is_empty(),
+            "{} is a whole bucket; name a prefix",
+            self.transport.bucket.location
+        );
+        let objects = self.list_objects("", Depth::Any).await?;
+        for (name, _) in &objects {
+            self.delete(name).await?;
+        }
+        Ok(objects.len())
+    }
+
     /// Checks access to the bucket by writing and deleting an empty object.
     pub async fn probe(&self) -> Result<()> {
         self.write(PROBE, Bytes::new()).await?;

@@ -5,6 +5,7 @@ use std::path::Path;
 
 use super::IMPORT_BUSYBOX;
 use super::deploy::IMPORT_RUNTIME;
+use super::real_account::Account;
 use super::rig::Cloud;
 use super::volumes::{APPLY, BACKUPS, RESTORE, machine_of, server};
 
@@ -64,21 +65,42 @@ fn postgresql_keeps_its_rows_through_ordinary_days_and_losses() {
     everything_is_lost(&cloud);
 }
 
+/// The part of the story that needs neither root on the hosts nor a particular system there.
+pub(super) fn with_commands_alone(cloud: &Cloud) {
+    the_client_begins_to_write(cloud);
+    services_share_one_volume(cloud);
+    status_tells_whether_the_rows_are_backed_up(cloud);
+    a_removed_server_hands_the_rows_over(cloud);
+    a_lost_server_takes_two_commands(cloud);
+    everything_is_lost(cloud);
+}
+
+/// Points the client at `a`. The database has no password, so an account's firewall admits only this workstation.
+fn connect(cloud: &Cloud) {
+    cloud.ok("rmachine ip a > address");
+    if cloud.account.is_some() {
+        cloud.ok("own=$(rmachine ssh a 'echo ${SSH_CONNECTION%% *}'); test -n \"$own\"
+             rmachine cluster port add prod 5432 --from $own");
+    }
+}
+
 fn the_client_begins_to_write(cloud: &Cloud) {
     cloud.add_compose();
     cloud.ok(&format!(
         "printf %s '{}\n{MACHINES}' > cluster.yaml; printf %s '{COMPOSE}' > compose.yaml
          echo operator > key-id; echo bucket-secret > key-secret; {APPLY} --machines-only",
-        server(cloud)
+        cloud.account.as_ref().map_or_else(|| server(cloud), Account::server)
     ));
     cloud.ok(&IMPORT_RUNTIME.replace("docker import", "docker import -c 'VOLUME /data'"));
     cloud.ok(&format!(
         "eval \"$(rmachine env --shell sh a)\"; {IMPORT_BUSYBOX}; rmachine image push --cluster prod box"
     ));
-    cloud.ok(&format!("{APPLY}; rmachine ip a > address"));
+    connect(cloud);
+    cloud.ok(APPLY);
     cloud.eventually(&format!("{PSQL} 'CREATE TABLE IF NOT EXISTS orders (id int PRIMARY KEY)'"));
     cloud.ok(&format!(
-        "touch acknowledged; for id in $(seq 20000); do
+        "touch acknowledged writing; for id in $(seq 20000); do
+             test -e writing || break
              if {PSQL} \"INSERT INTO orders VALUES ($id)\"; then echo $id >> acknowledged; fi; sleep 0.1
          done > /dev/null 2>&1 &"
     ));
@@ -182,8 +204,9 @@ fn a_prune_spares_the_volume(cloud: &Cloud) {
 
 fn status_tells_whether_the_rows_are_backed_up(cloud: &Cloud) {
     cloud.prints("rmachine status --cluster prod", "volumes are not backed up");
+    let backups = cloud.account.as_ref().map_or_else(|| BACKUPS.to_owned(), Account::backups);
     cloud.ok(&format!(
-        "cat >> cluster.yaml <<END\n{BACKUPS}\nEND\n{APPLY}; rmachine cluster backups now prod"
+        "cat >> cluster.yaml <<END\n{backups}\nEND\n{APPLY}; rmachine cluster backups now prod"
     ));
     cloud.eventually("rmachine status --cluster prod > status; grep '^shop_pgdata .* ago' status");
 }
@@ -212,8 +235,11 @@ fn a_lost_server_takes_two_commands(cloud: &Cloud) {
 }
 
 fn everything_is_lost(cloud: &Cloud) {
-    lose(cloud, "rmachine cluster rm -f prod; rm -r .rmachine");
+    // An uploaded image could not be told from another user's once the storage path is gone.
+    let gc =
+        cloud.account.as_ref().map_or_else(|| "true".to_owned(), |account| format!("{} -y", account.gc()));
+    lose(cloud, &format!("rmachine cluster rm -f prod; {gc}; rm -r .rmachine"));
     cloud.prints(&format!("rmachine {RESTORE}"), "Cluster prod matches");
-    cloud.ok("rmachine ip a > address");
+    connect(cloud);
     no_row_is_lost(cloud);
 }

@@ -18,6 +18,7 @@ mod interruptions;
 mod kubernetes;
 mod moves;
 mod owners;
+mod real_account;
 mod released;
 mod rig;
 mod rotation;

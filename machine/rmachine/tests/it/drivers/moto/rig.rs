@@ -1,9 +1,12 @@
-//! Starts `cloud.py` or `hetzner.py`, and runs commands on its workstation.
+//! Starts `cloud.py` or `hetzner.py`, and runs commands on its workstation. A [`Cloud`] can also stand for an
+//! [`Account`] at a provider, for the stories that need nothing but commands.
 
 use std::io::{BufRead as _, BufReader};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
+
+use super::real_account::Account;
 
 const ENDPOINT: &str = "http://127.0.0.1:5000";
 const TIMEOUT: Duration = Duration::from_secs(120);
@@ -15,7 +18,9 @@ printf '[default]\naws_access_key_id = a\naws_secret_access_key = s\n' > home/.a
 chown -R 65534 home; exec /usr/bin/python3 -BS "$0""#;
 
 pub(super) struct Cloud {
-    holder: Child,
+    /// The first process of the rig's namespaces, or `None` with an account.
+    holder: Option<Child>,
+    pub(super) account: Option<Account>,
     dir: tempfile::TempDir,
     pub(super) references: PathBuf,
 }
@@ -59,9 +64,16 @@ impl Cloud {
             .unwrap();
         let mut line = String::new();
         BufReader::new(holder.stdout.as_mut().unwrap()).read_line(&mut line).unwrap();
-        let cloud = Self { holder, dir, references };
+        let cloud = Self { holder: Some(holder), account: None, dir, references };
         assert_eq!(line, "ready\n", "{script} did not start");
         Some(cloud)
+    }
+
+    /// Runs commands on this computer, with `dir` for their files. The directory stays until the caller deletes it.
+    pub(super) fn of_account(account: Account, mut dir: tempfile::TempDir) -> Self {
+        dir.disable_cleanup(true);
+        std::fs::create_dir(dir.path().join("home")).unwrap();
+        Self { holder: None, account: Some(account), dir, references: PathBuf::new() }
     }
 
     pub(super) fn path(&self, name: &str) -> PathBuf {
@@ -86,6 +98,10 @@ impl Cloud {
         let client = test_kit::installed("docker-current").and_then(|link| link.canonicalize().ok()).unwrap();
         let plugins = client.with_file_name("cli-plugins");
         self.ok("mkdir -p .docker/cli-plugins");
+        if self.account.is_some() {
+            self.ok(&format!("ln -s '{}'/* .docker/cli-plugins", plugins.display()));
+            return;
+        }
         self.configure(&format!(
             "mount --bind -o ro {} {}",
             plugins.display(),
@@ -101,9 +117,9 @@ impl Cloud {
         self.eventually("rmachine ssh a docker node ls");
     }
 
-    fn enter(&self) -> Command {
+    pub(super) fn enter(&self) -> Command {
         let mut command = Command::new("/usr/bin/nsenter");
-        let pid = self.holder.id();
+        let pid = self.holder.as_ref().expect("an account has no namespaces").id();
         command.args([format!("--target={pid}"), format!("--pid=/proc/{pid}/ns/pid_for_children")]);
         command.args(["--net", "--mount"]).stdin(Stdio::null()).env_clear();
         command.env("PATH", format!("{0}/bin:{0}/tools:/usr/sbin:/usr/bin", self.dir.path().display()));
@@ -116,7 +132,10 @@ impl Cloud {
     }
 
     /// Runs a script as the workstation's user.
-    fn run(&self, script: &str) -> crate::RunOutput {
+    pub(super) fn run(&self, script: &str) -> crate::RunOutput {
+        if let Some(account) = &self.account {
+            return account.run(self.dir.path(), script);
+        }
         let mut command = self.enter();
         let start = Instant::now();
         command.args(["setpriv", "--reuid=65534", "--regid=65534", "--clear-groups", "sh", "-ec"]);
@@ -196,8 +215,9 @@ fn texts(xml: &str, element: &str) -> Vec<String> {
 
 impl Drop for Cloud {
     fn drop(&mut self) {
+        let Some(holder) = &mut self.holder else { return };
         // `wait` closes the holder's stdin, which ends every process in the namespaces.
-        let _ = self.holder.wait();
+        let _ = holder.wait();
         let pattern = format!("*/{}*", self.cgroup());
         let mut find = Command::new("find");
         let _ = find.args(["/sys/fs/cgroup", "-depth", "-type", "d", "-path", &pattern, "-delete"]).status();

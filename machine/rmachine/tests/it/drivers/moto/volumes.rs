@@ -28,7 +28,7 @@ volumes: { pgdata: {}, uploads: {} }
 pub(super) const APPLY: &str = "rmachine apply -y --timeout 120";
 pub(super) const RESTORE: &str = "apply -y --timeout 120 --restore --key backup.key";
 /// Lists the bucket's objects with their times and checksums.
-const LIST_BUCKET: &str = "curl -sSf --aws-sigv4 aws:amz:us-east-1:s3 -u operator:bucket-secret \
+pub(super) const LIST_BUCKET: &str = "curl -sSf --aws-sigv4 aws:amz:us-east-1:s3 -u operator:bucket-secret \
     -H \"x-amz-content-sha256: $(sha256sum < /dev/null | cut -c -64)\" http://198.51.100.2:8333/backups";
 
 #[test]
