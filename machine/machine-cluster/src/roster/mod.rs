@@ -201,6 +201,7 @@ fn exchange(context: &Context, name: &MachineName, store: &Connection) -> Result
             return Ok(Some((list, left)));
         }
         list.add_missing(&members, &left);
+        note_joined(store, &mut list)?;
         let stored = stored.unwrap_or_default();
         if list != stored {
             list.serial = list.serial.max(seen.serial) + 1;
@@ -242,6 +243,23 @@ fn exchange(context: &Context, name: &MachineName, store: &Connection) -> Result
         machine_store::write_atomic(&context.store.cluster(name).join(CACHE), text.as_bytes(), 0o600)?;
     }
     Ok(changed)
+}
+
+/// Marks the machines that have performed their request to join, since the command that sent it may have been killed.
+fn note_joined(store: &Connection, list: &mut List) -> Result<(), Failure> {
+    let mut joining: Vec<_> =
+        list.machines.values_mut().filter(|it| !it.member.complete && !it.member.worker).collect();
+    if joining.is_empty() {
+        return Ok(());
+    }
+    let (members, reports) =
+        store.membership(async |store| Ok((store.client().members().await?, store.reports().await?)))?;
+    for entry in &mut joining {
+        let is_learner =
+            members.iter().any(|it| it.is_learner && it.peer_ur_ls.contains(&entry.member.peer_url()));
+        entry.member.complete = reports.contains_key(&entry.id) && !is_learner;
+    }
+    Ok(())
 }
 
 /// Repeats an attempt to change the list for as long as another workstation comes first.

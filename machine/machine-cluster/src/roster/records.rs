@@ -194,6 +194,14 @@ pub(super) fn follow(
             changed.push(name);
         }
     }
+    let has_joined = |member: &Member| {
+        member.machine.and_then(|id| list.machines.get(&id)).is_some_and(|it| it.member.complete)
+    };
+    let before = record.clone();
+    record.members.values_mut().filter(|member| has_joined(member)).for_each(|member| member.complete = true);
+    if *record != before {
+        cluster::save(context, record)?;
+    }
     for (id, entry) in &list.machines {
         changed.extend(enter(context, record, *id, entry, true)?);
     }
@@ -220,6 +228,8 @@ pub(crate) fn delete_if_cached(context: &Context, record: &Record) -> Result<boo
     if Capabilities::of(record).cached_from.is_none() {
         return Ok(false);
     }
+    // This storage path may have created the server before it gave up its keys. `gc` must not take it for a lost one.
+    machine_cloud::created::forget(&context.store, record.id);
     socket::forget(context, &record.name);
     context.store.remove(&record.name)?;
     Ok(true)

@@ -133,8 +133,8 @@ struct Join {
     machines: Vec<MachineName>,
     /// Address that other members use to reach the machine: public, private or IPv4.
     /// Applies to machines that are not on the cluster's virtual switch. The default is
-    /// public, except in a cluster's own network and for Kubernetes behind NAT, where
-    /// it is private
+    /// public, except in a cluster's own network, beside members that use private
+    /// addresses at EC2, and for Kubernetes behind NAT
     #[arg(long, value_name = "ADDRESS")]
     cluster_address: Option<routing::PeerAddress>,
     /// Role of the machines: manager or worker [default: previous role, or manager]

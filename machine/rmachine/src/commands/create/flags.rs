@@ -88,8 +88,8 @@ pub(crate) struct Create {
     discovery: Option<String>,
     /// Address that other members use to reach the machine: public, private or IPv4.
     /// Applies to machines that are not on the cluster's virtual switch. The default is
-    /// public, except in a cluster's own network and for Kubernetes behind NAT, where
-    /// it is private
+    /// public, except in a cluster's own network, beside members that use private
+    /// addresses at EC2, and for Kubernetes behind NAT
     #[arg(long, value_name = "ADDRESS", requires = "cluster")]
     pub(crate) cluster_address: Option<PeerAddress>,
     /// Run Kubernetes on the cluster, and point kubectl and docker at the cluster.

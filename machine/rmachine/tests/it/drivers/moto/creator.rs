@@ -60,6 +60,8 @@ fn a_creator_who_has_handed_over_is_removed_without_a_rotation() {
 
     cloud.ok("rmachine -s second cluster user rm prod ann");
     cloud.eventually("! rmachine ssh a true && ! rmachine ssh w true && ! rmachine kvctl get key");
-    cloud.ok("rmachine -s second status --cluster prod
-        rmachine -s third cluster login --recovery-key prod.key; rmachine -s third ssh w true");
+    cloud.ok(
+        "rmachine cluster logout prod; rmachine gc -y -d hetzner; rmachine -s second status --cluster prod
+        rmachine -s third cluster login --recovery-key prod.key; rmachine -s third ssh w true",
+    );
 }

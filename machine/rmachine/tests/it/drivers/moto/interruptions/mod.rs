@@ -121,7 +121,7 @@ fn a_colleague_sees_and_finishes_a_rotation() {
 fn a_colleague_deletes_the_server_of_an_interrupted_removal() {
     let story = stories::REMOVE;
     let Some(cloud) = story.start() else { return };
-    assert!(cloud.interrupt(story.command, Cut::interrupt_at("phase=Removing")));
+    assert!(cloud.interrupt(story.command, Cut::interrupt_at("phase=Ended")));
     let servers = "curl -sS -H 'Authorization: Bearer t' $HCLOUD_ENDPOINT/servers?name=c";
     cloud.prints(servers, "203.0.113.");
     cloud.prints("rmachine -s second status --cluster prod", "`c` was removed from cluster `prod`");
@@ -138,7 +138,8 @@ fn a_machine_joins_and_leaves_although_the_commands_are_killed() {
     let Some(cloud) = story.start() else { return };
     assert!(cloud.interrupt(story.command, Cut::kill_at("request delivered")));
     story.wait_for_outcome(&cloud, SECOND);
-    cloud.ok("rmachine -s second ssh c sudo test ! -e /var/lib/fleet/join.json");
+    cloud.eventually("rmachine -s second ssh c sudo test ! -e /var/lib/fleet/join.json");
+    cloud.ok("if grep '\"complete\": false' second/clusters/prod/cluster.json; then exit 1; fi");
 
     stories::save_certificate(&cloud, "c");
     assert!(cloud.interrupt(stories::REMOVE.command, Cut::kill_at("removal stored")));
