@@ -149,8 +149,7 @@ impl Writes {
     }
 }
 
-/// Returns the keys that a branch may write. Fails if a key could be put twice, or both put and deleted. As in etcd,
-/// a nested transaction may put a key that a later nested transaction deletes.
+/// Returns the keys that a branch may write. Fails if a key could be put twice, or both put and deleted.
 fn writes(ops: &[RequestOp]) -> Result<Writes, ErrorKind> {
     let mut all = Writes::default();
     for op in ops {
@@ -162,6 +161,9 @@ fn writes(ops: &[RequestOp]) -> Result<Writes, ErrorKind> {
         let Some(Request::RequestTxn(nested)) = &op.request else { continue };
         let then = writes(&nested.success)?;
         let otherwise = writes(&nested.failure)?;
+        if all.puts.iter().any(|key| then.deletes(key) || otherwise.deletes(key)) {
+            return Err(ErrorKind::DuplicateKey);
+        }
         for key in &then.puts {
             all.put(key)?;
         }
@@ -212,6 +214,16 @@ mod tests {
             check(vec![nested(vec![delete("a", "")], vec![]), put("a")]),
             Err(ErrorKind::DuplicateKey)
         );
+    }
+
+    #[test]
+    fn two_nested_transactions_do_not_put_and_delete_one_key_in_either_order() {
+        let putting = nested(vec![put("b")], vec![]);
+        for deleting in [nested(vec![delete("a", "c")], vec![]), nested(vec![], vec![delete("b", "")])] {
+            assert_eq!(check(vec![putting.clone(), deleting.clone()]), Err(ErrorKind::DuplicateKey));
+            assert_eq!(check(vec![deleting, putting.clone()]), Err(ErrorKind::DuplicateKey));
+        }
+        assert_eq!(check(vec![putting, nested(vec![put("c")], vec![delete("c", "")])]), Ok(()));
     }
 
     #[test]
