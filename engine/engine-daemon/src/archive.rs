@@ -4,7 +4,6 @@
 //! changes them concurrently.
 
 use std::ffi::OsStr;
-use std::io::Read;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -23,9 +22,6 @@ use engine_runtime::spec::Mount;
 
 use super::Daemon;
 use super::container::Container;
-
-/// The maximum size of a passwd or group file that is read.
-const LONGEST_LIST: u64 = 1 << 20;
 
 /// How an archive is unpacked into a container.
 #[derive(Default)]
@@ -244,14 +240,8 @@ fn check_writable(root: &SafeRoot, directory: BorrowedFd<'_>, readonly_rootfs: b
 
 /// Resolves the container's user to a UID and GID, using the container's own account files.
 fn owner_in(root: &SafeRoot, user: &str) -> Result<(u32, u32)> {
-    let text = |path: &str| {
-        let file = root.open_file(Path::new(path), libc::O_RDONLY | libc::O_NONBLOCK, 0).ok();
-        let mut text = String::new();
-        // An unreadable file is treated as empty.
-        file.and_then(|f| std::fs::File::from(f).take(LONGEST_LIST).read_to_string(&mut text).ok());
-        text
-    };
-    let found = engine_shim::user::owner(user, &text("/etc/passwd"), &text("/etc/group"));
+    let found =
+        root.read_accounts().and_then(|[passwd, group]| engine_shim::user::owner(user, &passwd, &group));
     found.map_err(Error::internal)
 }
 

@@ -16,17 +16,10 @@ use crate::spec::{Process, Rlimit};
 use crate::sys;
 use crate::user::{self, User};
 
-/// The maximum size of a passwd or group file that is read.
-const LARGEST_PASSWD: u64 = 16 * 1024 * 1024;
-
 /// Looks the user up in the files of this root.
 pub(crate) fn find_user(root: &SafeRoot, process: &Process) -> Result<User, Failure> {
-    let text = |path| {
-        root.read(path, LARGEST_PASSWD)
-            .map(|bytes| String::from_utf8_lossy(&bytes).into_owned())
-            .unwrap_or_default()
-    };
-    user::resolve(&process.user, &process.groups, &text("etc/passwd"), &text("etc/group"))
+    root.read_accounts()
+        .and_then(|[passwd, group]| user::resolve(&process.user, &process.groups, &passwd, &group))
         .map_err(|message| Failure::new(crate::failure::SETUP, message))
 }
 
@@ -340,5 +333,17 @@ mod tests {
         assert_eq!(environment(&process, "/root"), ["A=3", "B=2", "HOME=/root"]);
         let process = Process { env: vec!["HOME=/x".into()], ..Process::default() };
         assert_eq!(environment(&process, "/root"), ["HOME=/x"]);
+    }
+
+    #[test]
+    fn a_missing_passwd_is_empty_and_an_unreadable_one_is_an_error() {
+        let directory = tempfile::tempdir().unwrap();
+        let root = SafeRoot::open(directory.path()).unwrap();
+        let process = Process { user: "33".into(), ..Process::default() };
+        assert_eq!(find_user(&root, &process).unwrap().gid, 0);
+        std::fs::create_dir(directory.path().join("etc")).unwrap();
+        std::os::unix::fs::symlink("passwd", directory.path().join("etc/passwd")).unwrap();
+        let message = find_user(&root, &process).unwrap_err().message;
+        assert!(message.starts_with("could not read the container's /etc/passwd: "), "{message}");
     }
 }

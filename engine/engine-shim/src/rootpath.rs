@@ -79,6 +79,20 @@ impl SafeRoot {
         Ok(bytes)
     }
 
+    /// Returns the text of `/etc/passwd` and of `/etc/group`. A missing file is empty. A file that cannot be read is an
+    /// error, because its users would otherwise silently get the group of root.
+    pub fn read_accounts(&self) -> Result<[String; 2], String> {
+        const LARGEST: u64 = 16 << 20;
+        let text = |path: &str| match self.read(path, LARGEST) {
+            Ok(bytes) => Ok(String::from_utf8_lossy(&bytes).into_owned()),
+            Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => {
+                Ok(String::new())
+            }
+            Err(error) => Err(format!("could not read the container's /{path}: {error}")),
+        };
+        Ok([text("etc/passwd")?, text("etc/group")?])
+    }
+
     /// Opens the directory `path`, creating missing components with mode 0755, even behind a dangling link.
     pub fn make_directory(&self, path: impl AsRef<Path>) -> io::Result<OwnedFd> {
         self.make(path.as_ref(), Entry::Directory, &mut 0)
