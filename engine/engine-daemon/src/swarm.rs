@@ -33,6 +33,18 @@ impl Daemon {
         })
     }
 
+    /// Returns whether this node is a manager. If fleetd is too slow to say, the last known role counts.
+    pub fn is_swarm_manager(&self) -> BoxFuture<'_, bool> {
+        Box::pin(async move {
+            match self.query_swarm("/_ping").await {
+                Ok(state) => self.was_swarm_manager.store(state == "active/manager", Ordering::Relaxed),
+                Err(Error::Timeout) => {}
+                Err(_) => return false,
+            }
+            self.was_swarm_manager.load(Ordering::Relaxed)
+        })
+    }
+
     /// What fleetd reports about this node; `None` outside a swarm.
     pub fn swarm_info(&self) -> BoxFuture<'_, Option<Value>> {
         Box::pin(async move {

@@ -58,8 +58,15 @@ pub(super) async fn has_name(d: &Arc<Daemon>, name: &str) -> bool {
 async fn request(d: &Arc<Daemon>, method: Method, target: &str, body: Bytes) -> Response {
     let is_read = method == Method::GET;
     let response = send(d, method, target, body);
-    let (status, body) =
-        if is_read { tokio::time::timeout(READ_TIMEOUT, response).await.ok()? } else { response.await }?;
+    let (status, body) = if is_read {
+        let Ok(response) = tokio::time::timeout(READ_TIMEOUT, response).await else {
+            let message = "the swarm's networks are not known, because fleetd does not answer";
+            return Some(Err(ApiError::Status(StatusCode::SERVICE_UNAVAILABLE, message.to_owned())));
+        };
+        response?
+    } else {
+        response.await?
+    };
     let body: Value = serde_json::from_slice(&body).unwrap_or_default();
     match status {
         // As with dockerd, local networks stay usable while the managers have no quorum.
@@ -71,7 +78,7 @@ async fn request(d: &Arc<Daemon>, method: Method, target: &str, body: Bytes) -> 
 
 /// Sends a request to fleetd. Returns `None` unless this node is a manager and fleetd answers.
 async fn send(d: &Daemon, method: Method, target: &str, body: Bytes) -> Option<(StatusCode, Bytes)> {
-    if d.swarm_state().await != "active/manager" {
+    if !d.is_swarm_manager().await {
         return None;
     }
     let response =
