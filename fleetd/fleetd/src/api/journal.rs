@@ -39,8 +39,16 @@ impl Api {
                 &format!("output `{output}` is not a valid output format"),
             ));
         }
-        let mut words =
-            vec!["--no-pager".to_owned(), "-o".to_owned(), output, "-n".to_owned(), lines.to_string()];
+        let mut words = vec!["--no-pager".to_owned(), "-o".to_owned(), output];
+        // A client that reconnects names a second since 1970, and gets all lines from then on.
+        match query(request, "since").pop().map(|text| text.parse::<u64>().map_err(|_| text)) {
+            None => words.extend(["-n".to_owned(), lines.to_string()]),
+            Some(Ok(second)) => words.extend([format!("--since=@{second}"), "--no-tail".to_owned()]),
+            Some(Err(text)) => {
+                let message = format!("since `{text}` is not a valid number of seconds since 1970");
+                return Err(api_error(StatusCode::BAD_REQUEST, &message));
+            }
+        }
         if query(request, "follow").pop().is_some_and(|value| value != "0" && value != "false") {
             words.push("-f".to_owned());
         }

@@ -18,8 +18,8 @@ use crate::{cli::JournalArgs, client::Client, error::CliError, machines::Machine
 
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 const BACKLOG_TIMEOUT: Duration = Duration::from_secs(60);
-/// The number of past lines that `--follow` requests when it opens a stream. They cover anything that was logged since
-/// the previous request.
+/// The number of past lines that `--follow` requests from a source that it has no line of. A fleetd up to 0.5.0 also
+/// sends that many when a stream is opened again, because it cannot continue from a given time.
 const OVERLAP: u32 = 1000;
 
 /// A unit on a machine.
@@ -30,9 +30,35 @@ struct Source {
     machine: String,
 }
 
+/// The place of a line in its source's journal. Several lines may have the same time.
+#[derive(Clone)]
+struct Position {
+    micros: i64,
+    cursor: String,
+}
+
+/// Skips the lines at the beginning of a stream that an earlier stream has delivered.
+struct Resumption {
+    /// The last delivered line, until the stream has passed it.
+    last: Option<Position>,
+}
+
+impl Resumption {
+    fn is_new(&mut self, line: &Position) -> bool {
+        let Some(last) = &self.last else { return true };
+        let is_later = line.micros > last.micros;
+        if is_later || (line.micros == last.micros && line.cursor == last.cursor) {
+            self.last = None;
+        }
+        is_later
+    }
+}
+
 /// A line of `journalctl -o json`.
 #[derive(Deserialize)]
 struct Entry {
+    #[serde(rename = "__CURSOR", default)]
+    cursor: String,
     #[serde(rename = "__REALTIME_TIMESTAMP")]
     micros: String,
     #[serde(rename = "MESSAGE")]
@@ -76,7 +102,7 @@ pub(super) async fn run(client: &Client, pattern: &str, args: &JournalArgs) -> R
     {
         match result {
             Ok(some) => {
-                newest.insert(source.clone(), some.last().map_or(0, |(micros, _)| *micros));
+                newest.extend(some.last().map(|(position, _)| (source.clone(), position.clone())));
                 if args.lines > 0 {
                     lines.extend(some);
                 }
@@ -87,7 +113,7 @@ pub(super) async fn run(client: &Client, pattern: &str, args: &JournalArgs) -> R
             }
         }
     }
-    lines.sort_by_key(|(micros, _)| *micros);
+    lines.sort_by_key(|(position, _)| position.micros);
     for (_, line) in lines {
         say!("{line}");
     }
@@ -120,29 +146,34 @@ async fn backlog(
     client: &Client,
     source: &Source,
     args: &JournalArgs,
-) -> Result<Vec<(i64, String)>, CliError> {
+) -> Result<Vec<(Position, String)>, CliError> {
     let mut lines = Vec::new();
     let query = format!("lines={}", args.lines.max(1));
-    let reading = read(client, source, &query, &args.output, |micros, line| lines.push((micros, line)));
+    let reading = read(client, source, &query, &args.output, |position, line| lines.push((position, line)));
     timeout(BACKLOG_TIMEOUT, reading).await.map_err(|_| CliError::Plain("timed out".into()))??;
     Ok(lines)
 }
 
-/// Prints each source's lines that are newer than its timestamp in `newest`, until interrupted.
-async fn follow(client: &Client, pattern: &str, args: &JournalArgs, newest: &RefCell<BTreeMap<Source, i64>>) {
+/// Prints each source's lines that follow its position in `newest`, until interrupted.
+async fn follow(
+    client: &Client,
+    pattern: &str,
+    args: &JournalArgs,
+    newest: &RefCell<BTreeMap<Source, Position>>,
+) {
     let mut followed = BTreeSet::new();
     let mut streams = FuturesUnordered::new();
     let stream = |source: Source| async move {
-        let seen = newest.borrow().get(&source).copied().unwrap_or(0);
-        let print = |micros, line| {
-            if micros > seen {
-                newest.borrow_mut().insert(source.clone(), micros);
+        let mut resumption = Resumption { last: newest.borrow().get(&source).cloned() };
+        let mut query = format!("lines={OVERLAP}&follow=1");
+        query.extend(resumption.last.iter().map(|last| format!("&since={}", last.micros / 1_000_000)));
+        let print = |position, line| {
+            if resumption.is_new(&position) {
+                newest.borrow_mut().insert(source.clone(), position);
                 say!("{line}");
             }
         };
-        if let Err(error) =
-            read(client, &source, &format!("lines={OVERLAP}&follow=1"), &args.output, print).await
-        {
+        if let Err(error) = read(client, &source, &query, &args.output, print).await {
             eprintln!("warning: {} on {}: {error}", source.unit, source.machine);
         }
         source
@@ -169,7 +200,7 @@ async fn read(
     source: &Source,
     query: &str,
     output: &str,
-    mut each: impl FnMut(i64, String),
+    mut each: impl FnMut(Position, String),
 ) -> Result<u8, CliError> {
     let path = format!("/journal/{}?output=json&machineID={}&{query}", source.unit, source.machine_id);
     let mut pending = Vec::new();
@@ -177,11 +208,11 @@ async fn read(
         .stream(&path, |bytes| {
             pending.extend_from_slice(bytes);
             let complete = pending.iter().rposition(|byte| *byte == b'\n').map_or(0, |at| at + 1);
-            for (micros, line) in String::from_utf8_lossy(&pending[..complete])
+            for (position, line) in String::from_utf8_lossy(&pending[..complete])
                 .lines()
                 .filter_map(|json| render(json, source, output))
             {
-                each(micros, line);
+                each(position, line);
             }
             pending.drain(..complete);
         })
@@ -189,9 +220,9 @@ async fn read(
         .map_err(CliError::from)
 }
 
-/// Parses a journal entry from JSON. Returns its timestamp in microseconds, and the line to print in the format
+/// Parses a journal entry from JSON. Returns its position, and the line to print in the format
 /// `output`.
-fn render(json: &str, source: &Source, output: &str) -> Option<(i64, String)> {
+fn render(json: &str, source: &Source, output: &str) -> Option<(Position, String)> {
     let entry: Entry = serde_json::from_str(json).ok()?;
     let micros: i64 = entry.micros.parse().ok()?;
     let message = match entry.message {
@@ -205,5 +236,20 @@ fn render(json: &str, source: &Source, output: &str) -> Option<(i64, String)> {
         "cat" => message,
         _ => format!("{time} {} {}: {message}", source.machine, source.unit.trim_end_matches(".service")),
     };
-    Some((micros, line))
+    Some((Position { micros, cursor: entry.cursor }, line))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_stream_continues_after_the_last_line_even_if_times_repeat_or_go_back() {
+        let at = |(micros, cursor): (i64, &str)| Position { micros, cursor: cursor.into() };
+        let mut resumption = Resumption { last: Some(at((5, "c"))) };
+        let lines = [(4, "a"), (5, "b"), (5, "c"), (5, "d"), (3, "e")].map(at);
+        assert_eq!(lines.map(|line| resumption.is_new(&line)), [false, false, false, true, true]);
+        let mut after_rotation = Resumption { last: Some(at((5, "c"))) };
+        assert!(after_rotation.is_new(&at((6, "x"))));
+    }
 }
