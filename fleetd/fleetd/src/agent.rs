@@ -160,7 +160,7 @@ impl<M: UnitManager> Agent<M> {
                 // transition.
                 tokio::time::sleep(DEBOUNCE).await;
             }
-            self.publish(&mut session).await?;
+            self.publish(&mut session, convergence.refused).await?;
             let look_again = Instant::now() + if convergence.waits { LET_GO } else { RESYNC_INTERVAL };
             let [schedule, globals, settings] = &mut session.watches;
             let changes = tokio::select! {
@@ -226,6 +226,11 @@ impl<M: UnitManager> Agent<M> {
             match task {
                 // Do not start a unit that failed to load. It is not in the ledger, so nothing would ever stop it.
                 Task::Start(name) => starts.extend(self.ledger.units().contains_key(&name).then_some(name)),
+                Task::Load(name) if self.manager.local_file(&name).is_some() => {
+                    convergence
+                        .refused
+                        .extend(self.refusal(&name, contents[&name]).map(|state| (name, state)));
+                }
                 task => self.carry_out(&task, 0, &contents).await,
             }
         }
@@ -244,6 +249,24 @@ impl<M: UnitManager> Agent<M> {
         }
         convergence.waits |= self.ledger.resumable().next().is_some();
         Ok(convergence)
+    }
+
+    /// Returns the state to report for a unit that is not loaded, because the machine has its own unit of that name.
+    /// The unit stays out of the ledger, so fleet neither starts nor stops the machine's unit.
+    fn refusal(&self, name: &UnitName, assignment: &Assignment) -> Option<StateRecord> {
+        let file = self.manager.local_file(name)?;
+        Some(StateRecord {
+            load: "error".into(),
+            active: "inactive".into(),
+            sub: "dead".into(),
+            hash: assignment.options.hash(),
+            launched: assignment.target == TargetState::Launched,
+            reason: format!(
+                "the machine has its own {}; remove that file, or rename the unit",
+                file.display()
+            ),
+            ..StateRecord::default()
+        })
     }
 
     /// Returns the units that must not start yet. A unit is held back while it is still stopping, here or on its
@@ -410,7 +433,11 @@ impl<M: UnitManager> Agent<M> {
     }
 
     /// Writes the states that the store does not have yet, all under the present lease.
-    async fn publish(&mut self, session: &mut Session) -> Result<(), RegistryError> {
+    async fn publish(
+        &mut self,
+        session: &mut Session,
+        refused: BTreeMap<UnitName, StateRecord>,
+    ) -> Result<(), RegistryError> {
         let Some(lease) = self.lease.borrow_and_update().clone() else { return Ok(()) };
         if session.published_under != lease.id() {
             // A lease may outlive a session, and a restore brings back older states.
@@ -431,6 +458,7 @@ impl<M: UnitManager> Agent<M> {
         let mut states: BTreeMap<UnitName, StateRecord> =
             names.into_iter().zip(statuses).map(|(name, status)| self.state(name, status)).collect();
         session.crashes.mark(&mut states, &mut self.manager).await;
+        states.extend(refused.clone());
         let mut news: BTreeMap<UnitName, Option<StateRecord>> = states
             .iter()
             .filter(|(name, state)| session.published.get(*name) != Some(*state))
@@ -441,6 +469,7 @@ impl<M: UnitManager> Agent<M> {
         for (name, state) in news.iter_mut().filter_map(|(name, state)| Some((name, state.as_mut()?))) {
             if state.launched
                 && state.active != "active"
+                && !refused.contains_key(name)
                 && let Ok(detail) = self.manager.detail(name).await
             {
                 state.since = detail.since;
@@ -478,6 +507,8 @@ struct Convergence {
     waits: bool,
     /// Some unit was started.
     started: bool,
+    /// The states of the units that the machine's own units keep from being loaded.
+    refused: BTreeMap<UnitName, StateRecord>,
 }
 
 /// The machine's assignments, read from the store just before a start.

@@ -39,6 +39,13 @@ impl UnitManager for Units {
         }
     }
 
+    fn local_file(&self, name: &UnitName) -> Option<std::path::PathBuf> {
+        match self {
+            Self::Hostos(manager) => manager.local_file(name),
+            Self::Systemd(manager) => manager.local_file(name),
+        }
+    }
+
     async fn unload(&mut self, name: &UnitName) -> Result<(), ManagerError> {
         match self {
             Self::Hostos(manager) => manager.unload(name).await,

@@ -114,6 +114,11 @@ impl UnitManager for HostosManager {
         self.request(Method::Enable(enable), ANSWER_LIMIT).await.map(drop)
     }
 
+    fn local_file(&self, name: &UnitName) -> Option<PathBuf> {
+        // A supervisor at another socket has its own directories.
+        if self.socket == Path::new(units_api::SOCKET) { crate::manager::file_in_etc(name) } else { None }
+    }
+
     async fn unload(&mut self, name: &UnitName) -> Result<(), ManagerError> {
         self.refused.remove(name);
         let stop = JobRequest { units: vec![name.to_string()], wait: true, ..JobRequest::default() };

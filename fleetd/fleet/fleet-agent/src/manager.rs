@@ -2,6 +2,7 @@
 //! systemd, and by a fake in simulations.
 
 use std::future::Future;
+use std::path::{Path, PathBuf};
 
 use fleet_unit::UnitName;
 
@@ -51,6 +52,12 @@ pub trait UnitManager: Send {
     /// Writes a unit's file and loads it; an `[Install]` section is honoured.
     fn load(&mut self, name: &UnitName, text: &str) -> impl Future<Output = Result<(), ManagerError>> + Send;
 
+    /// Returns the machine's own file of this name, if the manager would prefer it to one that [`UnitManager::load`]
+    /// writes.
+    fn local_file(&self, _name: &UnitName) -> Option<PathBuf> {
+        None
+    }
+
     /// Stops a unit and removes its file; returns when it has stopped.
     fn unload(&mut self, name: &UnitName) -> impl Future<Output = Result<(), ManagerError>> + Send;
 
@@ -88,4 +95,12 @@ pub trait UnitManager: Send {
     /// Waits until a unit may have changed state since the last call. After an error, the caller must query the states
     /// again.
     fn changed(&mut self) -> impl Future<Output = Result<(), ManagerError>> + Send;
+}
+
+/// Returns the file of this name that an administrator has put on the machine. A link into `/run` is not one, because
+/// `systemctl enable` makes such a link to fleet's own file. Neither is a mask, which the manager reports itself.
+pub(crate) fn file_in_etc(name: &UnitName) -> Option<PathBuf> {
+    let path = Path::new("/etc/systemd/system").join(name.as_str());
+    let target = path.canonicalize().ok()?;
+    (target.is_file() && !target.starts_with("/run")).then_some(path)
 }

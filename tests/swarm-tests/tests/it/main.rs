@@ -26,6 +26,7 @@ mod soak;
 mod stopping;
 mod tasks;
 mod transcript;
+mod units;
 mod volume_backups;
 mod volume_moves;
 mod volumes;

@@ -39,13 +39,15 @@ pub struct SystemdManager {
     directory: PathBuf,
     ways: Sockets,
     heard: Option<Connection>,
+    is_of_system: bool,
 }
 
 impl SystemdManager {
     /// Creates a manager that keeps unit files in `directory`. With `user`, it uses the current user's systemd.
     #[must_use]
     pub fn new(directory: &Path, user: bool) -> Self {
-        Self::reached(directory, if user { Sockets::of_user() } else { Sockets::of_system() })
+        let ways = if user { Sockets::of_user() } else { Sockets::of_system() };
+        Self { is_of_system: !user, ..Self::reached(directory, ways) }
     }
 
     /// Creates a manager that reaches systemd only through the message bus at `socket`.
@@ -55,7 +57,7 @@ impl SystemdManager {
     }
 
     fn reached(directory: &Path, ways: Sockets) -> Self {
-        Self { directory: directory.to_owned(), ways, heard: None }
+        Self { directory: directory.to_owned(), ways, heard: None, is_of_system: false }
     }
 
     fn path(&self, name: &UnitName) -> PathBuf {
@@ -83,6 +85,10 @@ impl UnitManager for SystemdManager {
             systemd.call("Reload", &[]).await?;
         }
         Ok(())
+    }
+
+    fn local_file(&self, name: &UnitName) -> Option<PathBuf> {
+        if self.is_of_system { crate::manager::file_in_etc(name) } else { None }
     }
 
     async fn unload(&mut self, name: &UnitName) -> Result<(), ManagerError> {
