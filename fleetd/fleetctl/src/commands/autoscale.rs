@@ -87,16 +87,25 @@ pub(crate) async fn run(client: &Client, args: &Args, json: bool) -> Result<u8, 
     Ok(0)
 }
 
-async fn set(client: &Client, argument: &str, settings: &Settings) -> Result<(), CliError> {
-    Policy::parse(settings).map_err(|error| CliError::Usage(error.to_string()))?;
+/// Changes the settings that are `given`, and keeps the others. An empty value removes its setting.
+async fn set(client: &Client, argument: &str, given: &Settings) -> Result<(), CliError> {
     let template = template_name(argument).map_err(|error| {
         CliError::Usage(format!(
             "{error}\nhint: swarm services are autoscaled by their labels rmachine.autoscale.*"
         ))
     })?;
+    let present = client.autoscalers().await?.into_iter().find(|it| it.name == template.as_str());
+    let mut kept = present.unwrap_or_default();
+    kept.policy.retain(|key, _| !given.contains_key(key));
+    let mut settings = kept.policy.clone();
+    settings.extend(given.clone().into_iter().filter(|(_, value)| !value.is_empty()));
+    Policy::parse(&settings).map_err(|error| CliError::Usage(error.to_string()))?;
     submitted_template(client, argument, &template).await?;
-    client.set_autoscaler(template.as_str(), Some(settings)).await?;
+    client.set_autoscaler(template.as_str(), Some(&settings)).await?;
     say!("{template} is autoscaled");
+    if !kept.policy.is_empty() {
+        eprintln!("note: it keeps {}; an empty value, as in `--cpu=`, removes a setting", kept.settings());
+    }
     eprintln!(
         "{}",
         crate::typed(&format!("hint: `fleetctl autoscale {}` shows its load and steps", template.stem()))

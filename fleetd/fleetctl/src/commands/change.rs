@@ -31,6 +31,9 @@ const RESULT_LIMIT: Duration = Duration::from_secs(90);
 /// down on all other machines for this long.
 const GLOBAL_STOP_LIMIT: Duration = Duration::from_secs(15);
 
+/// How long a machine may take to note the launch of a unit that runs already.
+const ADOPTION_LIMIT: Duration = Duration::from_secs(15);
+
 const BUSY: &str = "a filesystem stays mounted while a process uses it";
 
 fn is_mount(name: &str) -> bool {
@@ -130,8 +133,8 @@ pub(crate) async fn stop(client: &Client, args: &Units) -> Result<u8, CliError> 
             eprintln!("Unable to stop unit {} in state inactive", unit.name);
             return Ok(1);
         }
-        // A unit that is not launched needs no stopping, and `stop` must not cause it to be loaded.
-        if unit.desired_state == TargetState::Launched.as_str() {
+        // A unit that does not run needs no stopping, and `stop` must not cause it to be loaded.
+        if unit.desired_state == TargetState::Launched.as_str() || adopt(client, &unit).await? {
             set_target(client, &unit, TargetState::Loaded).await?;
             // Do not wait for an unscheduled unit. It may never get a machine, and would then never be reported as
             // loaded.
@@ -159,6 +162,32 @@ pub(crate) async fn stop(client: &Client, args: &Units) -> Result<u8, CliError> 
         eprintln!("Successfully stopped units [{}].", stopped.join(" "));
     }
     Ok(code)
+}
+
+/// Launches a loaded unit that another unit, a socket or a timer has started, because machines stop only launched units.
+/// The launch does nothing to a unit that is active. Returns whether the unit is launched now.
+///
+/// A global unit is left alone, since it would start on the other machines. So is a unit that is still starting, since
+/// a job that has finished meanwhile would run again.
+async fn adopt(client: &Client, unit: &Unit) -> Result<bool, CliError> {
+    let is_active =
+        |state: &UnitState| state.machine_id == unit.machine_id && state.systemd_active_state == "active";
+    if is_global(unit) || !client.states(Some(&unit.name)).await?.iter().any(is_active) {
+        return Ok(false);
+    }
+    set_target(client, unit, TargetState::Launched).await?;
+    let began = Instant::now();
+    while began.elapsed() < ADOPTION_LIMIT {
+        // After an error, the loop still ends by taking the launch back.
+        if let Ok(Some(present)) = client.unit(&unit.name).await
+            && present.current_state == TargetState::Launched.as_str()
+        {
+            return Ok(true);
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+    set_target(client, unit, TargetState::Loaded).await?;
+    Ok(false)
 }
 
 async fn warn_if_mounted(client: &Client, name: &str) -> Result<(), CliError> {
@@ -261,7 +290,7 @@ enum Relaunch {
 /// launch request would cancel the stop.
 async fn stop_and_launch(client: &Client, unit: &Unit, blocking: &Blocking) -> Result<Relaunch, CliError> {
     let mut outcome = Relaunch::Requested;
-    if unit.desired_state == TargetState::Loaded.as_str() {
+    if unit.desired_state == TargetState::Loaded.as_str() && !adopt(client, unit).await? {
         warn_if_started_otherwise(client, &unit.name, "restarted").await?;
     } else if is_global(unit) {
         set_target(client, unit, TargetState::Loaded).await?;

@@ -269,7 +269,10 @@ fn a_loaded_dependency_returns_after_its_update() {
     assert_eq!(world.run(&["update", "--wait=3", "proxy.service"]).code, Some(1));
     world.ok(&["update", "--rollback", "proxy.service"]);
     eventually("both run again", LIMIT, || equal!(world.supervisor.running().len(), 2));
-    assert!(world.run(&["stop", "proxy"]).err.contains("proxy.service is not stopped"));
+    assert!(world.run(&["stop", "proxy"]).err.contains("Successfully stopped units [proxy.service]"));
+    eventually("the dependency stops", LIMIT, || {
+        equal!(world.supervisor.running().iter().any(|name| name.as_str() == "proxy.service"), false)
+    });
 }
 
 #[test]
@@ -597,4 +600,17 @@ fn the_client_performs_an_update_that_fleetd_does_not_store() {
     }
     world.ok(&["--endpoint", &endpoint, "update", "--rollback", "w@"]);
     assert_eq!(world.supervisor.running().len(), 2);
+}
+
+#[test]
+fn autoscale_keeps_the_settings_that_it_is_not_given() {
+    let Some(world) = World::start() else { return };
+    world.write("web@.service", PLAIN);
+    world.ok(&["submit", "web@.service"]);
+    world.ok(&["autoscale", "web@", "--max", "3", "--cpu", "70", "--down-delay", "1m"]);
+    assert!(world.run(&["autoscale", "web@", "--max", "5"]).err.contains("it keeps cpu=70 down-delay=1m;"));
+    world.ok(&["autoscale", "web@", "--cpu=", "--memory", "1G"]);
+    let listed = world.ok(&["autoscale"]);
+    assert!(listed.contains("down-delay=1m max=5 memory=1G") && !listed.contains("cpu="), "{listed}");
+    assert!(world.run(&["autoscale", "web@", "--memory="]).err.contains("nothing to scale by"));
 }
