@@ -17,7 +17,8 @@ export function auditView(signal) {
     ['User', '.medium', entry => entry.user],
     ['From', '.medium.third', entry => entry.source],
     ['Action', '', ({ action, refusal }) => h('span', { title: action }, refusal && 'refused: ', action)],
-    ['Reason', '.second', ({ refusal }) => h('span', { title: refusal }, refusal)],
+    ['Details', '.second', ({ details }) => h('span', { title: details }, details)],
+    ['Outcome', '.second', ({ refusal, outcome }) => h('span', { title: refusal ?? outcome }, refusal ?? outcome)],
   ];
   return compose(
     derived(() => pageTitle('Audit', current().error ?? 'Changes, logins and refusals, newest first')),

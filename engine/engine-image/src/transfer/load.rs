@@ -81,7 +81,8 @@ impl Store {
     /// Works like [`Store::load_for`]. If `protected` is given, the archive is treated as untrusted, and may not assign
     /// an image name in any of these cases:
     ///
-    /// - The name's last component is listed in `protected`.
+    /// - The name's last component is listed in `protected`. An element `COMPONENT=USER` names what uses it.
+    /// - `protected` has elements that end with a slash, and the name's first component is none of them.
     /// - The name looks like a digest or an ID.
     /// - The name currently refers to an image that was pulled from the name's registry.
     pub fn load_protecting(
@@ -240,11 +241,19 @@ impl Store {
         let last_part = name.rsplit('/').next().unwrap_or_default();
         let is_like_id =
             name == "sha256" || (name.len() >= SHORT_ID && name.bytes().all(|it| it.is_ascii_hexdigit()));
+        let owned: Vec<&str> = protected.iter().filter_map(|it| it.strip_suffix('/')).collect();
+        let first_part = name.split('/').next().unwrap_or_default();
         let digests = present.map(|present| self.digests_of(&present)).unwrap_or_default();
         let reason = if is_like_id || reference.digest().is_some() {
             "which passes for a digest or an id".to_owned()
+        } else if let Some(own) = owned.first()
+            && !owned.contains(&first_part)
+        {
+            format!("which is not named after a stack of the credential, as `{own}` and `{own}/NAME` are")
         } else if protected.iter().any(|it| it == last_part) {
-            format!("since a unit or a container with access to a host uses the name `{last_part}`")
+            let user = protected.iter().find_map(|it| it.strip_prefix(last_part)?.strip_prefix('='));
+            let user = user.unwrap_or("a unit or a container");
+            format!("since {user} uses the name `{last_part}` with access to a host")
         } else if digests.iter().any(|digest| digest.starts_with(&format!("{name}@"))) {
             "which this machine has from its registry".to_owned()
         } else {

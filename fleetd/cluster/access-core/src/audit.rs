@@ -42,13 +42,20 @@ pub struct Entry {
     pub action: String,
     /// The reason for the refusal, if the request was refused.
     pub refusal: Option<String>,
+    /// What the request asked for, such as a service's image and replicas. See [`crate::change`].
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub details: String,
+    /// How the request ended. It is empty if the entry was written before the request was performed.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub outcome: String,
 }
 
 impl Entry {
     /// Truncates the text fields, and removes characters that could control a terminal.
     pub fn sanitize(&mut self) {
-        for text in [&mut self.user, &mut self.source, &mut self.action].into_iter().chain(&mut self.refusal)
-        {
+        let texts =
+            [&mut self.user, &mut self.source, &mut self.action, &mut self.details, &mut self.outcome];
+        for text in texts.into_iter().chain(&mut self.refusal) {
             let printable = text.chars().map(|it| if it == ' ' || it.is_ascii_graphic() { it } else { '?' });
             *text = printable.take(LONGEST_TEXT).collect();
         }
@@ -56,16 +63,20 @@ impl Entry {
 
     /// Returns the entry's key in the store. Within a part of the log, keys sort by time.
     pub fn key(&self, is_from_worker: bool) -> String {
-        let [admin, user, refused, worker, ssh, store] = PARTS;
-        let part = match self.role {
-            _ if is_from_worker => worker,
+        let [_, _, _, worker, ..] = PARTS;
+        let part = if is_from_worker { worker } else { self.part() };
+        format!("{PREFIX}{part}{:017}-{}", self.time, self.machine)
+    }
+
+    fn part(&self) -> &'static str {
+        let [admin, user, refused, _, ssh, store] = PARTS;
+        match self.role {
             _ if self.refusal.is_some() => refused,
             _ if self.action.starts_with("ssh: ") => ssh,
             _ if self.action.starts_with("store: ") => store,
             Some(Role::Admin) => admin,
             _ => user,
-        };
-        format!("{PREFIX}{part}{:017}-{}", self.time, self.machine)
+        }
     }
 }
 
@@ -95,7 +106,8 @@ pub struct Queue {
 
 impl Queue {
     /// Queues an entry. Returns false, without queuing it, if the entry records a refusal and its user has had too many
-    /// refusals in the current minute. If the queue has no room, the entry is dropped but the result is still true.
+    /// refusals in the current minute. If the queue has no room, the user with the most entries loses one, and the
+    /// result is still true.
     pub fn push(&mut self, mut entry: Entry) -> bool {
         if entry.time / MINUTE != self.minute {
             self.minute = entry.time / MINUTE;
@@ -118,10 +130,26 @@ impl Queue {
             entry.time = self.latest + 1;
         }
         self.latest = entry.time;
-        if self.waiting.len() < room {
+        if self.waiting.len() < room || self.make_room(&entry, room) {
             self.waiting.push_back(entry);
         }
         true
+    }
+
+    /// Drops the newest entry of the user who has the most, unless that user would then have fewer than the user of
+    /// `entry`. An entry that has only part of the queue's `room` replaces only an entry of its own kind.
+    fn make_room(&mut self, entry: &Entry, room: usize) -> bool {
+        let is_rival = |other: &Entry| room == MAX_WAITING || other.part() == entry.part();
+        let mut counts = BTreeMap::<&str, usize>::new();
+        for other in self.waiting.iter().filter(|other| is_rival(other)) {
+            *counts.entry(&other.user).or_default() += 1;
+        }
+        let own = counts.get(entry.user.as_str()).copied().unwrap_or_default();
+        let busiest =
+            counts.into_iter().max_by_key(|(_, count)| *count).filter(|(_, count)| *count > own + 1);
+        let newest =
+            busiest.and_then(|(user, _)| self.waiting.iter().rposition(|it| it.user == user && is_rival(it)));
+        newest.and_then(|index| self.waiting.remove(index)).is_some()
     }
 
     /// The oldest entries. They stay until they are [confirmed](Self::confirm).
@@ -173,5 +201,16 @@ mod tests {
         let mut entry = Entry { action: "a\n\u{1b}é".repeat(100), ..Entry::default() };
         entry.sanitize();
         assert_eq!(entry.action, "a???".repeat(50));
+    }
+
+    #[test]
+    fn a_user_who_fills_the_queue_keeps_no_other_user_out() {
+        let change = |user: &str| Entry { user: user.into(), ..Entry::default() };
+        let mut queue = Queue::default();
+        for user in ["ann"].into_iter().chain(["ci"; MAX_WAITING + 5]).chain(["bob", "ci", "ann", "ci"]) {
+            queue.push(change(user));
+        }
+        let count = |user: &str| queue.waiting.iter().filter(|it| it.user == user).count();
+        assert_eq!([count("ann"), count("bob"), count("ci")], [2, 1, MAX_WAITING - 3]);
     }
 }

@@ -11,8 +11,8 @@ use swarm_api::{
     ContainerSpec, Mount, MountType, NetworkSpec, Privileges, SecurityProfile, ServiceSpec, TaskSpec,
 };
 
-/// The ports of the machine's own servers. Publishing one of them would divert that server's traffic.
-const MACHINE_PORTS: [u32; 17] =
+/// The default ports of the machine's own servers. Publishing one of them would divert that server's traffic.
+pub(crate) const MACHINE_PORTS: [u32; 17] =
     [22, 68, 2376, 2377, 2379, 2380, 4789, 4790, 4792, 6443, 6444, 6445, 6446, 7655, 10250, 23761, 49153];
 /// The capabilities that every container has unless it drops them.
 const USUAL_CAPABILITIES: &str = "AUDIT_WRITE CHOWN DAC_OVERRIDE FOWNER FSETID KILL MKNOD NET_BIND_SERVICE NET_RAW SETFCAP SETGID SETPCAP SETUID SYS_CHROOT";
@@ -31,6 +31,8 @@ pub struct Surroundings {
     /// The names of the volumes that give access to a host.
     pub host_volumes: BTreeSet<String>,
     host_secrets: BTreeSet<String>,
+    /// The ports on which a program of some machine listens, apart from those that services publish.
+    pub host_ports: BTreeSet<u32>,
 }
 
 impl Surroundings {
@@ -51,7 +53,7 @@ impl Surroundings {
             task_template,
             networks: outer_networks,
             endpoint_spec,
-            name: _,
+            name,
             labels: _,
             mode: _,
             update_config: _,
@@ -78,6 +80,14 @@ impl Surroundings {
         }
         for port in endpoint_spec.iter().flat_map(|it| &it.ports).map(|it| it.published_port) {
             require(!MACHINE_PORTS.contains(&port), &format!("EndpointSpec.Ports.PublishedPort={port}"))?;
+            let field =
+                format!("EndpointSpec.Ports.PublishedPort={port}, on which a program of a machine listens");
+            require(!self.host_ports.contains(&port), &field)?;
+        }
+        let mounts = container_spec.iter().flat_map(|container| &container.mounts);
+        for (index, mount) in mounts.enumerate().filter(|(_, mount)| mount.kind == MountType::Volume) {
+            let field = format!("ContainerSpec.Mounts[{index}].Source, the name of an anonymous volume");
+            require(!may_be_anonymous(&mount.source, name), &field)?;
         }
         let checked = container_spec.iter().try_for_each(|container| self.check_container(container));
         checked.map_err(|field| format!("ContainerSpec.{field}"))
@@ -154,6 +164,44 @@ fn may_be_same(one: &str, other: &str) -> bool {
         template.split_once("{{").is_some_and(|(start, _)| name.starts_with(start.trim_end()))
     };
     !one.is_empty() && !other.is_empty() && (one == other || covers(one, other) || covers(other, one))
+}
+
+/// Returns whether a mount's source may name a volume that an engine has named itself, with 64 hexadecimal digits. No
+/// spec lists such a volume, so it may belong to a container with access to a host.
+fn may_be_anonymous(source: &str, service: &str) -> bool {
+    const DIGITS: usize = 64;
+    const BEYOND_CONTROL: [&str; 6] =
+        [".Task.Slot", ".Task.ID", ".Task.Name", ".Node.ID", ".Node.Hostname", ".Service.ID"];
+    let is_hexadecimal = |text: &str| text.trim().bytes().all(|byte| byte.is_ascii_hexdigit());
+    let Some((start, _)) = source.split_once("{{") else {
+        return source.len() == DIGITS && is_hexadecimal(source);
+    };
+    let plain = source.replace("{{ ", "{{").replace(" }}", "}}").replace("{{.Service.Name}}", service);
+    let chosen =
+        BEYOND_CONTROL.iter().fold(plain, |text, field| text.replace(&format!("{{{{{field}}}}}"), ""));
+    if chosen.contains("{{") {
+        return is_hexadecimal(start) && is_hexadecimal(source.rsplit("}}").next().unwrap_or_default());
+    }
+    chosen.len() >= DIGITS / 2 && is_hexadecimal(&chosen)
+}
+
+/// Returns whether an update only takes all replicas from a service.
+pub fn only_stops(present: &ServiceSpec, wanted: &ServiceSpec) -> bool {
+    wanted.mode.replicated.as_ref().is_some_and(|mode| mode.replicas == Some(0))
+        && wanted.task_template.container_spec == present.task_template.container_spec
+}
+
+/// Returns the TCP ports on which a machine listens beyond its loopback. `table` is the text of `/proc/net/tcp` or
+/// `/proc/net/tcp6` on a little-endian machine.
+pub fn listening_ports(table: &str) -> impl Iterator<Item = u32> {
+    const LISTENING: &str = "0A";
+    const IPV6_LOOPBACK: &str = "00000000000000000000000001000000";
+    table.lines().filter_map(|line| {
+        let [_, local, _, LISTENING, ..] = Vec::from_iter(line.split_whitespace())[..] else { return None };
+        let (address, port) = local.split_once(':')?;
+        let is_loopback = address == IPV6_LOOPBACK || (address.len() == 8 && address.ends_with("7F"));
+        if is_loopback { None } else { u32::from_str_radix(port, 16).ok() }
+    })
 }
 
 /// Permits the settings that are listed here, so that a new setting needs an administrator until it is added.
@@ -300,5 +348,33 @@ mod tests {
             let refused = cluster.check_service(&service(container)).expect_err(container);
             assert!(refused.contains(field), "{refused}");
         }
+    }
+
+    #[test]
+    fn an_anonymous_volume_is_not_mounted_by_its_name() {
+        let name = "3f".repeat(32);
+        let split = format!("{}{{{{.Task.Slot}}}}", &name[1..]);
+        for source in [&name, &split, "{{.Service.Labels.a}}", "3f{{if false}}-{{end}}", "{{.Service.Name}}f"]
+        {
+            assert!(may_be_anonymous(source, &name[1..]), "{source}");
+        }
+        for source in
+            ["", "db", "db{{.Task.Slot}}", "{{ .Service.Name }}", "data-{{.Service.Labels.a}}", &name[1..]]
+        {
+            assert!(!may_be_anonymous(source, "web"), "{source}");
+        }
+        let spec = service(&format!(r#""Mounts":[{{"Type":"volume","Source":"{name}"}}]"#));
+        assert!(Surroundings::default().check_service(&spec).unwrap_err().contains("anonymous"));
+    }
+
+    #[test]
+    fn only_listeners_beyond_loopback_occupy_a_port() {
+        let table = "  sl  local_address rem_address   st\n\
+            0: 00000000:08AE 00000000:0000 0A 0\n\
+            1: 0100007F:0035 00000000:0000 0A 0\n\
+            2: 014DA8C0:C001 024DA8C0:094B 01 0\n\
+            3: 00000000000000000000000000000000:3058 00000000000000000000000000000000:0000 0A 0\n\
+            4: 00000000000000000000000001000000:0019 00000000000000000000000000000000:0000 0A 0\n";
+        assert_eq!(Vec::from_iter(listening_ports(table)), [2222, 12376]);
     }
 }

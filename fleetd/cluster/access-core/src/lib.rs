@@ -10,20 +10,24 @@
 //! | --- | --- |
 //! | [`table`] | which role a request needs |
 //! | [`deploy`] | which services and networks have access to a host |
+//! | [`stacks`] | what a credential that owns named stacks may change and use |
 //! | [`images`] | which images run with access to a host |
 //! | [`kubernetes`] | which Kubernetes permissions each role has |
 //! | [`redact`] | what is hidden in an engine's answers |
 //! | [`users`] | who is a user, also after a restore |
 //! | [`ssh`] | the administrators' lines of `authorized_keys` |
 //! | [`audit`] | what the audit log keeps |
+//! | [`change`] | how the audit log describes a change and its outcome |
 //! | [`wire`] | tokens, and the messages below `/fleet/v1/access` |
 
 pub mod audit;
+pub mod change;
 pub mod deploy;
 pub mod images;
 pub mod kubernetes;
 pub mod redact;
 pub mod ssh;
+pub mod stacks;
 pub mod table;
 pub mod users;
 pub mod wire;

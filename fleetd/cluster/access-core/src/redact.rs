@@ -3,6 +3,7 @@
 use serde_json::Value;
 
 use crate::Role;
+use crate::stacks::{STACK_LABEL, Scope};
 
 const HIDDEN: &str = "<hidden>";
 
@@ -27,6 +28,15 @@ pub fn hide_secrets(document: &mut Value) {
     match document {
         Value::Array(items) => items.iter_mut().for_each(hide_secrets),
         Value::Object(fields) => fields.iter_mut().for_each(|(name, value)| hide_field(name, value)),
+        _ => {}
+    }
+}
+
+/// Hides the secrets of those services that `scope` does not own. `document` is one service or a list of services.
+pub fn hide_foreign_secrets(scope: &Scope, document: &mut Value) {
+    match document {
+        Value::Array(services) => services.iter_mut().for_each(|it| hide_foreign_secrets(scope, it)),
+        service if !scope.owns(service["Spec"]["Labels"][STACK_LABEL].as_str()) => hide_secrets(service),
         _ => {}
     }
 }

@@ -111,7 +111,7 @@ pub const ROWS: &[Row] = &[
              /dashboard/api/rows /dashboard/api/alive
              units units/* state state/* machines discovery why/* previous/* rollouts/* journal/* status/*
              metrics/history autoscale autoscale/* health addresses tasks/* volumes events updates updates/health/*
-             updates/upgrade updates/removal join/members backups access/removed/*").and_workers(),
+             updates/upgrade updates/removal join/members backups access/removed/* access/features").and_workers(),
     row(Api::Fleet, Read, "renew their own credential", "GET access/kubernetes POST access/renew"),
     row(Api::Fleet, Read, "Kubernetes, which then decides by the role",
         "GET /kubernetes/**
@@ -147,7 +147,7 @@ pub const ROWS: &[Row] = &[
         "GET /swarm-node/ready /swarm-node/cluster-images
          POST join/renew /swarm-node/register /swarm-node/images /swarm-node/leave").and_workers(),
     no_user(Api::Fleet, "the secrets of another machine's tasks, and the files of its volumes; requests from managers to nodes",
-        "GET /swarm-node/data/*/* /swarm-node/machine-images /swarm-node/**
+        "GET /swarm-node/data/*/* /swarm-node/machine-images /swarm-node/machine-ports /swarm-node/**
          POST /swarm-node/volumes/*/*/* /swarm-node/volume-backups"),
     row(Api::Store, Read, "read the keys that no rule closes; leases without closed keys; members, status and metrics",
         "GET /version /health /livez /livez/* /readyz /readyz/* /metrics /debug/vars

@@ -9,6 +9,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+use crate::stacks::Scope;
 use crate::wire::{Listed, NewUser};
 use crate::{Role, digest, ssh};
 
@@ -23,6 +24,9 @@ const MAX_USERS: usize = 400;
 const MAX_REMOVED: usize = 10_000;
 /// The maximum number of ssh keys per user. A user with a reusable token keeps the keys from the most recent logins.
 const MAX_SSH_KEYS: usize = 16;
+/// The prefix of [`User::authority`] for a user who owns stacks. Releases up to 0.5.0 would ignore the stacks and let
+/// the user change everything. Because of the prefix, they take the user for one from a former CA instead.
+const SCOPED: &str = "stacks:";
 
 /// A user's id, which is also the serial number of its certificates.
 pub fn new_id(random: [u8; 12]) -> String {
@@ -52,7 +56,7 @@ pub struct User {
     pub terms: NewUser,
     /// The time at which the user's token and latest certificate expire, in seconds since 1970.
     pub valid_until: i64,
-    /// The digest of the CA under which the user was added.
+    /// The digest of the CA under which the user was added, after [`SCOPED`] if the user owns stacks.
     authority: String,
     /// The digest of the token's secret, until the token is spent.
     token: Option<String>,
@@ -88,7 +92,7 @@ impl fmt::Display for State {
 impl User {
     /// Returns the user's state. `authority` is the digest of the cluster's CA.
     pub fn state(&self, authority: &str, now: i64) -> State {
-        if self.authority != authority {
+        if self.authority.strip_prefix(authority_prefix(&self.terms)) != Some(authority) {
             State::FormerCa
         } else if self.valid_until <= now {
             State::Expired
@@ -104,11 +108,20 @@ impl User {
         roots.iter().any(|root| self.state(root, now) == State::Active)
     }
 
+    /// Returns whether an earlier release has rewritten the record without its stacks. Such a user stays locked out.
+    fn has_lost_scope(&self) -> bool {
+        self.terms.scope.is_none() && self.authority.starts_with(SCOPED)
+    }
+
     fn extend(&mut self, now: i64) -> Self {
         self.valid_until = now + self.terms.life_seconds;
         self.version += 1;
         self.clone()
     }
+}
+
+fn authority_prefix(terms: &NewUser) -> &'static str {
+    if terms.scope.is_some() { SCOPED } else { "" }
 }
 
 impl Users {
@@ -117,13 +130,15 @@ impl Users {
         self.present.is_empty() && self.removed.is_empty()
     }
 
-    /// Adds the changes that only `other` has. If two records have the same version, the record in `self` wins.
+    /// Adds the changes that only `other` has. If two records have the same version, the record in `self` wins,
+    /// unless an earlier release has dropped its stacks.
     pub fn merge(&mut self, other: &Self) {
         self.removed.extend(other.removed.iter().cloned());
         // A single invalid ID would prevent the managers from signing any revocation list.
         self.removed.retain(|id| is_id(id));
         for (id, user) in &other.present {
-            if self.present.get(id).is_none_or(|own| own.version < user.version) {
+            let rank = |user: &User| (user.version, !user.has_lost_scope());
+            if self.present.get(id).is_none_or(|own| rank(own) < rank(user)) {
                 self.present.insert(id.clone(), user.clone());
             }
         }
@@ -148,13 +163,29 @@ impl Users {
     /// Lists the users, sorted by name.
     pub fn list(&self, authority: &str, now: i64) -> Vec<Listed> {
         let listed = |user: &User| {
-            let NewUser { name, role, namespace, reusable, .. } = user.terms.clone();
+            let NewUser { name, role, namespace, reusable, life_seconds, scope } = user.terms.clone();
+            // An empty scope is not valid, so the user cannot be added again without stacks by accident.
+            let scope = scope.or_else(|| user.has_lost_scope().then(Scope::default));
             let state = user.state(authority, now);
-            Listed { name, role, state, namespace, reusable, valid_until: user.valid_until }
+            Listed {
+                name,
+                role,
+                state,
+                namespace,
+                reusable,
+                valid_until: user.valid_until,
+                life_seconds,
+                scope,
+            }
         };
         let mut all: Vec<Listed> = self.present.values().map(listed).collect();
         all.sort_by(|a, b| a.name.cmp(&b.name));
         all
+    }
+
+    /// Returns the names and the scopes of the users who own stacks, whatever their state.
+    pub fn scopes(&self) -> impl Iterator<Item = (&str, &Scope)> {
+        self.present.values().filter_map(|user| Some((user.terms.name.as_str(), user.terms.scope.as_ref()?)))
     }
 
     /// Adds a user. An existing user of the same name is replaced, unless that user is active.
@@ -177,6 +208,13 @@ impl Users {
         if self.present.len() >= MAX_USERS || self.removed.len() >= MAX_REMOVED {
             return Err(format!("a cluster has at most {MAX_USERS} users, and {MAX_REMOVED} former ones"));
         }
+        for stack in new.scope.iter().flat_map(|scope| &scope.stacks) {
+            for (other, scope) in self.scopes().filter(|(other, _)| other != name) {
+                scope
+                    .check_neighbour(stack)
+                    .map_err(|problem| format!("because of user `{other}`, {problem}"))?;
+            }
+        }
         self.take(name);
         let mut terms = new.clone();
         if terms.role == Role::Deploy {
@@ -184,8 +222,8 @@ impl Users {
         }
         let user = User {
             valid_until: now + if terms.reusable { terms.life_seconds } else { DAY },
+            authority: format!("{}{authority}", authority_prefix(&terms)),
             terms,
-            authority: authority.to_owned(),
             token: Some(digest(secret.as_bytes())),
             ssh_keys: Vec::new(),
             version: 0,
@@ -318,5 +356,37 @@ mod tests {
         users.remove("a", true, "ca", 1).unwrap();
         assert!(users.remove("b", true, "ca", 1).is_err());
         users.remove("b", false, "ca", 1).unwrap();
+    }
+
+    fn add_owner(users: &mut Users, name: &str, stack: &str) -> Result<(), String> {
+        let mut new = NewUser::new(name, Role::Deploy);
+        new.scope.get_or_insert_default().stacks.insert(stack.to_owned());
+        users.add(&new_id([users.present.len() as u8; 12]), &new, name, "ca", 0)
+    }
+
+    #[test]
+    fn a_release_that_ignores_stacks_admits_no_user_who_has_some() {
+        let mut users = Users::default();
+        add_owner(&mut users, "ci", "shop").unwrap();
+        let (id, user) = users.log_in("ci", None, "ca", 1).unwrap();
+        assert!(user.is_active(&["ca".into()], 1));
+        let mut stored = serde_json::json!(users);
+        // Releases up to 0.5.0 compare this field with their CA's digest, and drop the fields that they do not know.
+        assert_ne!(stored["present"][&id]["authority"], "ca");
+        stored["present"][&id].as_object_mut().unwrap().remove("scope").unwrap();
+        let mut rewritten: Users = serde_json::from_value(stored).unwrap();
+        assert!(!rewritten.present[&id].is_active(&["ca".into()], 1));
+        let repeated = crate::wire::Settings::default().complete("ci", rewritten.list("ca", 1).first());
+        assert!(repeated.check().unwrap_err().contains("--stack"));
+        rewritten.merge(&users);
+        assert_eq!(rewritten, users);
+    }
+
+    #[test]
+    fn two_users_share_a_stack_but_no_prefix_of_volumes() {
+        let mut users = Users::default();
+        add_owner(&mut users, "a", "shop_eu").unwrap();
+        add_owner(&mut users, "b", "shop_eu").unwrap();
+        assert!(add_owner(&mut users, "c", "shop").unwrap_err().contains("shop_eu and shop"));
     }
 }

@@ -1,5 +1,6 @@
 //! The token that `cluster user add` prints, and the messages below `/fleet/v1/access`.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::str::FromStr;
 
@@ -8,6 +9,7 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use serde::{Deserialize, Serialize};
 
 use crate::Role;
+use crate::stacks::Scope;
 use crate::users::{DAY, State};
 
 const TOKEN_PREFIX: &str = "RMUSER-1-";
@@ -58,6 +60,9 @@ pub struct NewUser {
     /// Whether the token logs in any number of times, as a CI job needs.
     #[serde(default)]
     pub reusable: bool,
+    /// The stacks that a user with the role `deploy` owns. Without it, the user may change all stacks.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub scope: Option<Scope>,
 }
 
 fn default_life() -> i64 {
@@ -67,7 +72,14 @@ fn default_life() -> i64 {
 impl NewUser {
     /// Creates a user with a single-use token and a credential that is valid for 90 days.
     pub fn new(name: &str, role: Role) -> Self {
-        Self { name: name.to_owned(), role, namespace: None, life_seconds: default_life(), reusable: false }
+        Self {
+            name: name.to_owned(),
+            role,
+            namespace: None,
+            life_seconds: default_life(),
+            reusable: false,
+            scope: None,
+        }
     }
 
     /// Fails with a message for the user if a field is not valid.
@@ -75,6 +87,12 @@ impl NewUser {
         check_name(&self.name)?;
         if !(1..=3650 * DAY).contains(&self.life_seconds) {
             return Err("a credential is valid for between one second and ten years".into());
+        }
+        if let Some(scope) = &self.scope {
+            if self.role != Role::Deploy {
+                return Err("only the role `deploy` has stacks, ports and shared objects".into());
+            }
+            scope.check()?;
         }
         match &self.namespace {
             Some(_) if self.role != Role::Deploy => Err("only the role `deploy` has a namespace".into()),
@@ -108,6 +126,56 @@ pub struct Listed {
     pub reusable: bool,
     /// The expiry time, in seconds since 1970.
     pub valid_until: i64,
+    /// How long the credential stays valid without being used. Managers up to 0.5.0 do not report it.
+    #[serde(default = "default_life")]
+    pub life_seconds: i64,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub scope: Option<Scope>,
+}
+
+/// The settings that a command names for a user. Those that it leaves out keep their values.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct Settings {
+    pub role: Option<Role>,
+    pub namespace: Option<String>,
+    pub life_seconds: Option<i64>,
+    pub reusable: Option<bool>,
+    /// Each of its lists that is not empty replaces the user's.
+    pub scope: Scope,
+}
+
+impl Settings {
+    /// Returns the user to add. `previous` is the user of this name that it replaces.
+    pub fn complete(&self, name: &str, previous: Option<&Listed>) -> NewUser {
+        let role = self.role.or(previous.map(|it| it.role)).unwrap_or(Role::Read);
+        let mut user = NewUser::new(name, role);
+        if let Some(previous) = previous {
+            user.life_seconds = previous.life_seconds;
+            // A token that a job holds must not become an administrator's unasked.
+            if previous.role == role {
+                user.reusable = previous.reusable;
+                user.namespace.clone_from(&previous.namespace);
+                user.scope.clone_from(&previous.scope);
+            }
+        }
+        user.life_seconds = self.life_seconds.unwrap_or(user.life_seconds);
+        user.reusable = self.reusable.unwrap_or(user.reusable);
+        user.namespace = self.namespace.clone().or(user.namespace);
+        if self.scope != Scope::default() {
+            let scope = user.scope.get_or_insert_default();
+            replace_unless_empty(&mut scope.stacks, &self.scope.stacks);
+            replace_unless_empty(&mut scope.ports, &self.scope.ports);
+            replace_unless_empty(&mut scope.uses, &self.scope.uses);
+        }
+        user
+    }
+}
+
+fn replace_unless_empty<T: Clone>(present: &mut BTreeSet<T>, given: &BTreeSet<T>) {
+    if !given.is_empty() {
+        present.clone_from(given);
+    }
 }
 
 /// The body of `POST login`.
@@ -158,5 +226,30 @@ mod tests {
             assert!(NewUser::new(name, Role::Read).check().is_err(), "{name}");
         }
         assert_eq!(NewUser::new("ci-2", Role::Read).check(), Ok(()));
+    }
+
+    #[test]
+    fn a_repeated_addition_keeps_the_settings_that_it_does_not_name() {
+        let previous: Listed = serde_json::from_value(serde_json::json!({
+            "name": "ci", "role": "deploy", "state": "expired", "namespace": "shop", "reusable": true, "validUntil": 0,
+            "lifeSeconds": 60, "scope": {"stacks": ["shop"], "ports": ["80"]},
+        }))
+        .unwrap();
+        let mut settings = Settings::default();
+        assert_eq!(settings.complete("ci", None), NewUser::new("ci", Role::Read));
+        for role in [None, Some(Role::Deploy)] {
+            settings.role = role;
+            let user = settings.complete("ci", Some(&previous));
+            assert_eq!((user.role, user.reusable, user.life_seconds), (Role::Deploy, true, 60));
+            assert_eq!((&user.namespace, &user.scope), (&previous.namespace, &previous.scope));
+        }
+        settings.scope.ports.insert("81".parse().unwrap());
+        assert_eq!(
+            settings.complete("ci", Some(&previous)).scope.unwrap().to_string(),
+            "--stack shop --port 81"
+        );
+        let admin =
+            Settings { role: Some(Role::Admin), ..Settings::default() }.complete("ci", Some(&previous));
+        assert_eq!((admin.check(), admin.reusable), (Ok(()), false));
     }
 }

@@ -7,6 +7,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use access_core::audit::{BATCH, Entry, KEPT, PARTS, PREFIX, Queue, surplus};
+use access_core::change;
 use anyhow::{Context as _, Result};
 use fleet_join::CertificateRole;
 use kv_client::pb::RangeRequest;
@@ -35,6 +36,13 @@ impl Log {
 impl Api {
     /// Records a request of this connection's client.
     pub(crate) fn audit(&self, client: &Role, action: &str, refusal: Option<&str>) {
+        let mut entry = self.audit_entry(client, action);
+        entry.refusal = refusal.map(str::to_owned);
+        self.record_entry(entry);
+    }
+
+    /// Returns the entry for a request of this connection's client, without recording it.
+    pub(crate) fn audit_entry(&self, client: &Role, action: &str) -> Entry {
         let admin = Some(access_core::Role::Admin);
         let (user, role) = match (&self.caller, client) {
             (Some(caller), Role::Known(CertificateRole::Admin)) => (caller.name.clone(), admin),
@@ -49,7 +57,7 @@ impl Api {
             (None, Role::Known(CertificateRole::ReadOnly)) => ("(read-only)".into(), None),
             (None, Role::Known(CertificateRole::Machine { id, .. })) => (format!("(machine {id})"), None),
         };
-        self.audit_as(&user, role, action, refusal);
+        entry_of(&user, role, action)
     }
 
     /// Records a request under the given user name and role, rather than taking them from the client's certificate.
@@ -60,23 +68,59 @@ impl Api {
         action: &str,
         refusal: Option<&str>,
     ) {
+        let mut entry = entry_of(user, role, action);
+        entry.refusal = refusal.map(str::to_owned);
+        self.record_entry(entry);
+    }
+
+    /// Adds the time, the client's address and this machine to an entry, and records it.
+    pub(crate) fn record_entry(&self, mut entry: Entry) {
         if self.access.users.borrow().is_unused() {
             return;
         }
-        let mut entry = Entry::default();
         entry.time = (OffsetDateTime::now_utc().unix_timestamp_nanos() / 1000) as i64;
-        entry.user = user.to_owned();
-        entry.role = role;
         entry.source = self.source.map(|address| address.to_string()).unwrap_or_default();
         entry.machine = self.machine.clone();
-        entry.action = action.to_owned();
-        entry.refusal = refusal.map(str::to_owned);
         entry.sanitize();
         if self.access.log.queue().push(entry.clone()) {
-            let Entry { user, source, action, refusal, .. } = entry;
-            tracing::info!(user, source, action, refusal, "audit");
+            let Entry { user, source, action, refusal, details, outcome, .. } = entry;
+            let [details, outcome] = [details, outcome].map(|text| (!text.is_empty()).then_some(text));
+            tracing::info!(user, source, action, details, outcome, refusal, "audit");
             self.access.log.filled.notify_one();
         }
+    }
+}
+
+pub(crate) fn entry_of(user: &str, role: Option<access_core::Role>, action: &str) -> Entry {
+    let mut entry = Entry::default();
+    entry.user = user.to_owned();
+    entry.role = role;
+    entry.action = action.to_owned();
+    entry
+}
+
+/// The entry of a request that is being performed. It is recorded when it is dropped, so a client cannot avoid the
+/// entry by disconnecting.
+pub(crate) struct Pending {
+    api: Api,
+    entry: Entry,
+}
+
+impl Pending {
+    pub(crate) fn new(api: &Api, mut entry: Entry) -> Self {
+        change::INTERRUPTED.clone_into(&mut entry.outcome);
+        Self { api: api.clone(), entry }
+    }
+
+    /// Records the entry with the outcome that the Docker API's answer shows.
+    pub(crate) fn conclude(mut self, status: u16, body: &[u8]) {
+        change::conclude(&mut self.entry, status, body);
+    }
+}
+
+impl Drop for Pending {
+    fn drop(&mut self) {
+        self.api.record_entry(std::mem::take(&mut self.entry));
     }
 }
 

@@ -9,6 +9,7 @@ pub(crate) mod docker;
 pub(crate) mod kubernetes;
 mod reports;
 pub(crate) mod ssh;
+pub(crate) mod stacks;
 
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};

@@ -46,15 +46,22 @@ impl Api {
         if !build.is_valid() {
             return Err(api_error(StatusCode::BAD_REQUEST, "the image's id or architecture is not valid"));
         }
-        if *role != Role::Known(CertificateRole::Admin) {
+        let mut entry = self.audit_entry(role, "record a build");
+        entry.details = format!("image {}@{:.12}", build.image, build.id.trim_start_matches("sha256:"));
+        let user = self.user().await.map_err(|reason| api_error(StatusCode::FORBIDDEN, &reason))?;
+        if let Some(scope) = user.and_then(|user| user.scope) {
+            entry.refusal = scope.check_image(&build.image).err();
+        } else if *role != Role::Known(CertificateRole::Admin) {
             let unavailable = |message: &str| api_error(StatusCode::SERVICE_UNAVAILABLE, message);
             let node = self.node().ok_or_else(|| unavailable("this machine does not serve swarm mode"))?;
             let protected = node.protected_images().await.map_err(|message| unavailable(&message))?;
-            if let Err(refusal) = protected.check(&build.image) {
-                self.audit(role, &format!("record a build of {}", build.image), Some(&refusal));
-                return Err(api_error(StatusCode::FORBIDDEN, &refusal));
-            }
+            entry.refusal = protected.check(&build.image).err();
         }
+        if let Some(refusal) = entry.refusal.clone() {
+            self.record_entry(entry);
+            return Err(api_error(StatusCode::FORBIDDEN, &refusal));
+        }
+        self.record_entry(entry);
         // A name with a digest has only one build.
         if let Some(prefix) = swarm_store::keys::builds_of(&build.image) {
             // On a worker, the store rejects this write, and the client then tries the next machine.

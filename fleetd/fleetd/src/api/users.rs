@@ -1,10 +1,11 @@
-//! Serves the `access/` routes for users, logins, renewals and the audit log. All routes except `removed/ID` require a
-//! manager.
+//! Serves the `access/` routes for users, logins, renewals and the audit log. All routes except `removed/ID` and
+//! `features` require a manager.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use access_core::audit::{BATCH, Entry};
+use access_core::stacks::{FEATURE, Scope};
 use access_core::users::{User, Users, new_id};
 use access_core::wire::{Grant, LoginRequest, NewUser, Token};
 use fleet_join::{Authority, CertificateRole, READ_ONLY};
@@ -24,7 +25,7 @@ use super::membership::{LONGEST_BODY, random, read};
 use super::peer::PeerRequest;
 use super::reply::{Reply, empty, json};
 use super::{Api, Role};
-use crate::access::{NAME_PREFIX, audit, kubernetes, now};
+use crate::access::{NAME_PREFIX, audit, kubernetes, now, stacks};
 
 /// The size limit for lists of audit entries and of removed users.
 const LONGEST_LIST: usize = 1 << 20;
@@ -36,7 +37,7 @@ const CONFIRM_TIMEOUT: Duration = Duration::from_secs(3);
 /// nor an administrator.
 fn is_open_to(role: &CertificateRole, method: &Method, path: &str) -> bool {
     let is_machine = matches!(role, CertificateRole::Machine { .. });
-    (method == Method::GET && path.starts_with("removed/"))
+    (method == Method::GET && (path.starts_with("removed/") || path == "features"))
         || (is_machine && method == Method::POST && path == "audit")
 }
 
@@ -80,6 +81,7 @@ impl Api {
                 self.audit(client, &format!("rmachine: {}", read::<String>(&body)?), None);
                 Ok(empty(StatusCode::NO_CONTENT))
             }
+            ("GET", ["features"]) => Ok(json(&[FEATURE])),
             ("GET", ["kubernetes"]) => Ok(json(&kubernetes::is_installed())),
             _ => Err(api_error(StatusCode::NOT_FOUND, "")),
         }
@@ -104,11 +106,18 @@ impl Api {
 
     async fn add_user(&self, client: &Role, new: NewUser) -> Result<Reply, ApiError> {
         let (authority, digest) = self.users_authority()?;
+        if let Some(scope) = &new.scope {
+            new.check().map_err(refused)?;
+            self.check_grant(scope).await?;
+        }
         let id = new_id(random()?);
         let secret = hex::encode(random::<20>()?);
         let added = self.change_users(|users| users.add(&id, &new, &secret, &digest, now())).await;
         added.map_err(unavailable)?.map_err(refused)?;
-        self.audit(client, &format!("add user {} with the role {}", new.name, new.role), None);
+        let mut entry =
+            self.audit_entry(client, &format!("add user {} with the role {}", new.name, new.role));
+        entry.details = new.scope.as_ref().map(Scope::to_string).unwrap_or_default();
+        self.record_entry(entry);
         let mut token = Token::default();
         token.cluster = authority.organization().trim_start_matches("cluster ").to_owned();
         token.user = new.name;
@@ -116,6 +125,32 @@ impl Api {
         token.authority = digest;
         token.secret = secret;
         Ok(json(&token.to_string()))
+    }
+
+    /// Checks that the machines understand stacks, and that the swarm's services allow giving these away. A machine that
+    /// does not answer is skipped: if it runs an earlier release, it refuses the user altogether.
+    async fn check_grant(&self, scope: &Scope) -> Result<(), ApiError> {
+        let mut calls = JoinSet::new();
+        for (id, machine) in self.registry.snapshot_of_machines().await?.machines {
+            let identity = self.identity();
+            calls.spawn(async move {
+                let request =
+                    PeerRequest::get(machine.api.trim_start_matches("https://"), "/fleet/v1/access/features");
+                let (status, _) =
+                    tokio::time::timeout(CONFIRM_TIMEOUT, request.send(identity?)).await.ok()?.ok()?;
+                let name = if machine.hostname.is_empty() { id } else { machine.hostname };
+                status.is_client_error().then_some(name)
+            });
+        }
+        let older = BTreeSet::from_iter(calls.join_all().await.into_iter().flatten());
+        if !older.is_empty() {
+            return Err(refused(format!(
+                "the release of {} does not know credentials with stacks: run `rmachine upgrade` first",
+                Vec::from_iter(older).join(", ")
+            )));
+        }
+        let node = self.node().ok_or_else(|| refused("this machine does not serve swarm mode".into()))?;
+        stacks::check_grant(&node, scope).await.map_err(unavailable)?.map_err(refused)
     }
 
     /// Removes a user, and responds with the ids of the machines that confirmed the removal.

@@ -43,9 +43,7 @@ pub(crate) async fn intercept(api: &Api, role: &Role, stream: Stream) -> Option<
     if purpose == Purpose::Other {
         return Some(stream);
     }
-    let guard = |node: &Arc<Node>| {
-        Box::new(Person { api: api.clone(), client: role.clone(), node: Arc::clone(node) })
-    };
+    let guard = |node: &Arc<Node>| Box::new(Person::new(api, role, node));
     let is_person = !matches!(role, Role::Known(CertificateRole::Machine { .. }));
     let serving: BoxFuture<'_, ()> = match admit(api, role, purpose).await {
         Err(error) => {

@@ -31,6 +31,7 @@ mod images;
 mod info;
 mod leave;
 mod membership;
+mod occupied;
 mod peers;
 mod protected;
 mod readiness;

@@ -9,6 +9,7 @@
 //! | `POST images` | a task's node | a manager | have the task's image copied to the caller |
 //! | `GET cluster-images` | a worker | a manager | list the cluster's protected images |
 //! | `GET machine-images` | a manager | any node | list the node's protected images |
+//! | `GET machine-ports` | a manager | any node | list the ports on which the node's own programs listen |
 //! | `POST volumes/ID/TRANSFER/STEP` | the node that a volume moves to | the volume's node | list or fetch its files |
 //! | `POST volume-backups` | a node that holds or receives a volume | a manager | use its backups; see `volumes::backups` |
 //! | any other `GET` | a manager | any node | fetch logs |
@@ -76,6 +77,11 @@ impl Node {
                     role == MemberRole::Manager && self.membership.is_still_manager(caller).await;
                 ensure!(is_manager, status(403, format!("machine {caller} may not do that")));
                 Ok(json(&Box::pin(self.images_of_machine()).await?))
+            }
+            ("GET", ["machine-ports"])
+                if role == MemberRole::Manager && self.membership.is_still_manager(caller).await =>
+            {
+                Ok(json(&Box::pin(self.ports_of_machine()).await?))
             }
             ("GET", _) if role == MemberRole::Manager && self.membership.is_still_manager(caller).await => {
                 Ok(swarm_agent::logs::serve(&self.membership.engine_socket(), &request.uri().to_string())

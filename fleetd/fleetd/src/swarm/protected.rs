@@ -83,8 +83,8 @@ impl Node {
             Ok(protected)
         };
         let mut protected = self.control.read(of_services).await?;
-        for unit in api.registry.snapshot().await?.units.values() {
-            protected.add_unit(&unit.options.to_text());
+        for (name, unit) in &api.registry.snapshot().await?.units {
+            protected.add_named_unit(name.as_str(), &unit.options.to_text());
         }
         kubernetes::protect_images(api, &mut protected).await?;
         Ok(protected)
@@ -97,7 +97,9 @@ impl Node {
         let engine = Client::local(&self.membership.engine_socket(), ENGINE_TIMEOUT);
         let containers: Vec<Value> = engine.json(&Request::get("/containers/json").with("all", "1")).await?;
         for container in containers.iter().filter(|it| it["Labels"][TASK_LABEL].is_null()) {
-            protected.add(container["Image"].as_str().unwrap_or_default());
+            let [image, name] =
+                [&container["Image"], &container["Names"][0]].map(|it| it.as_str().unwrap_or_default());
+            protected.add_for(image, name);
         }
         Ok(protected)
     }
@@ -136,7 +138,9 @@ fn add_units(directory: &Path, protected: &mut Protected) {
         match path.extension().and_then(|it| it.to_str()) {
             Some("d") if !path.is_symlink() => add_units(&path, protected),
             Some("service" | "socket" | "conf") if path.is_file() => {
-                protected.add_unit(&String::from_utf8_lossy(&fs::read(&path).unwrap_or_default()));
+                let name = path.file_name().unwrap_or_default().to_string_lossy();
+                protected
+                    .add_named_unit(&name, &String::from_utf8_lossy(&fs::read(&path).unwrap_or_default()));
             }
             _ => {}
         }

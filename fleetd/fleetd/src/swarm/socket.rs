@@ -5,8 +5,8 @@ use std::convert::Infallible;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use http::{Request, StatusCode};
-use http_body_util::BodyExt as _;
+use http::{Method, Request, StatusCode};
+use http_body_util::{BodyExt as _, Full};
 use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
@@ -19,7 +19,7 @@ use tokio::sync::{mpsc, watch};
 
 use super::error::{self, status};
 use super::{Node, Result};
-use crate::access::docker;
+use crate::access::{audit, docker, stacks};
 use crate::api::reply::{self, Reply, empty, json};
 use crate::api::{CONNECTIONS, peer, query};
 
@@ -144,11 +144,32 @@ impl Node {
         self.prepare()
             .await
             .map_err(|error| self.certificate_problem().map_or(error, |it| status(503, it)))?;
+        let api = &self.membership.api;
+        let method = request.method().as_str();
         let path = request.uri().path();
         // The engine passes requests about networks on without their query.
-        if !request.method().is_safe() && !flag(&request, docker::AUDITED) && !path.starts_with("/networks") {
-            let action = docker::describe(self, request.method().as_str(), path, request.body());
-            self.membership.api.audit_as("(engine)", Some(access_core::Role::Admin), &action, None);
+        if request.method().is_safe() || flag(&request, docker::AUDITED) || path.starts_with("/networks") {
+            return self.perform(request).await;
+        }
+        let action = docker::describe(self, method, path, request.body());
+        let mut entry = audit::entry_of("(engine)", Some(access_core::Role::Admin), &action);
+        let mut decoded = engine_client::Request::new(request.method().clone(), path)
+            .with_query(request.uri().query().unwrap_or_default());
+        decoded.headers = request.headers().clone();
+        decoded.body = request.body().clone();
+        entry.details = docker::details(self, &decoded).await;
+        let pending = audit::Pending::new(api, entry);
+        let (head, body) = self.perform(request).await.unwrap_or_else(error::to_engine).into_parts();
+        let body = body.collect().await?.to_bytes();
+        pending.conclude(head.status.as_u16(), &body);
+        Ok(Reply::from_parts(head, Full::new(body).boxed()))
+    }
+
+    async fn perform(&self, request: Request<Bytes>) -> Result<Reply> {
+        let path = request.uri().path();
+        if request.method() == Method::POST {
+            stacks::check_change(&self.membership.api, self, path, rolls_back(&request), request.body())
+                .await?;
         }
         match (request.method().as_str(), path) {
             ("GET", "/swarm") => return Ok(json(&self.inspect().await?)),
@@ -173,6 +194,10 @@ pub(super) fn unlock<T>(request: &UnlockKey, open: impl FnOnce(&Key) -> Option<T
     let opened =
         open(&key).ok_or_else(|| status(401, "swarm could not be unlocked: invalid key provided"))?;
     Ok((opened, key))
+}
+
+fn rolls_back<B>(request: &Request<B>) -> bool {
+    query(request, "rollback").iter().any(|value| value == "previous")
 }
 
 /// A boolean query parameter, as Docker reads it.

@@ -38,7 +38,7 @@ const KEYS: &[&str] = &[
 const GROUP_KEYS: &[&str] = &["names", "driver", "role", "labels", "release"];
 const STACK_KEYS: &[&str] = &["files", "resolve-image", "with-registry-auth"];
 const UNIT_KEYS: &[&str] = &["file", "state"];
-const USER_KEYS: &[&str] = &["role", "ci", "namespace"];
+const USER_KEYS: &[&str] = &["role", "ci", "namespace", "stacks", "ports", "use"];
 const USER_ROLES: &[&str] = &["read", "deploy", "admin"];
 // The first of each list is the default.
 const ROLES: &[&str] = &["manager", "worker"];
@@ -123,6 +123,9 @@ pub struct User {
     pub role: &'static str,
     pub is_ci: bool,
     pub namespace: Option<String>,
+    pub stacks: Vec<String>,
+    pub ports: Vec<String>,
+    pub uses: Vec<String>,
 }
 
 /// Parses the contents of a cluster file. An error does not include the file's name.
@@ -231,12 +234,24 @@ fn unit(node: &Node, host: &dyn Host) -> Result<Unit> {
 }
 
 fn user(name: &str, node: &Node) -> Result<User> {
+    let list = |key| -> Result<Vec<String>> {
+        let Some(value) = node.get(key) else { return Ok(Vec::new()) };
+        let items = value.one_or_more();
+        // An empty list of stacks must not pass for all stacks.
+        if items.is_empty() {
+            return Err(value.at.error(format!("`{key}` is empty: name at least one, or leave the key out")));
+        }
+        items.into_iter().map(parsed).collect()
+    };
     Ok(User {
         at: node.at.clone(),
         name: name.to_owned(),
         role: choice(Some(main_value(node, USER_KEYS)?), USER_ROLES)?,
         is_ci: node.get("ci").map_or(Ok(false), Node::boolean)?,
         namespace: node.get("namespace").map(parsed).transpose()?,
+        stacks: list("stacks")?,
+        ports: list("ports")?,
+        uses: list("use")?,
     })
 }
 

@@ -34,7 +34,14 @@ pub fn schema(host: &dyn Host, drivers: &[&str]) -> Result<Value, String> {
         "with-registry-auth": { "type": "boolean" },
     });
     let unit = json!({ "file": text, "state": { "enum": UNIT_STATES, "default": UNIT_STATES[0] } });
-    let user = json!({ "role": { "enum": USER_ROLES }, "ci": { "type": "boolean" }, "namespace": text });
+    let user = json!({
+        "role": { "enum": USER_ROLES },
+        "ci": { "type": "boolean" },
+        "namespace": text,
+        "stacks": files,
+        "ports": { "type": ["string", "integer", "array"], "items": { "type": ["string", "integer"] }, "minItems": 1 },
+        "use": files,
+    });
     let properties = json!({
         "name": name,
         "release": release,

@@ -58,13 +58,8 @@ pub fn list(context: &Context, cluster: &MachineName) -> Result<Vec<Listed>, Fai
 /// replaced.
 pub fn add(context: &Context, cluster: &MachineName, user: &NewUser) -> Result<String, Failure> {
     user.check().map_err(|reason| Failure::new(reason).code(Failure::MISUSED))?;
+    require_reachable(context, cluster)?;
     let record = cluster::load(context, cluster)?;
-    if record.is_bootstrapped() {
-        let hint = "a cluster of servers, real computers or a hypervisor's machines can have users";
-        crate::routing::Network::of(&record)
-            .require_reachable(cluster)
-            .map_err(|failure| failure.hint(hint))?;
-    }
     let kv = managers(context, cluster)?;
     require_majority(context, &record)?;
     // Every manager must support users, because releases up to 0.4.0 can be made to show the join tokens to a read-only
@@ -75,6 +70,19 @@ pub fn add(context: &Context, cluster: &MachineName, user: &NewUser) -> Result<S
                 .hint(format!("if it runs an earlier release: `rmachine upgrade {manager}`"))
         })?;
     }
+    if user.scope.is_some() {
+        // A manager up to 0.5.0 would ignore the stacks, and add a user who may change all of them.
+        for (manager, answer) in kv.get_from_each("/access/features", |_| true) {
+            if !answer.is_ok_and(|it| {
+                it.as_array().is_some_and(|it| it.contains(&json!(access_core::stacks::FEATURE)))
+            }) {
+                return Err(Failure::new(format!(
+                    "manager `{manager}` does not know credentials with stacks"
+                ))
+                .hint(format!("if it runs an earlier release: `rmachine upgrade {manager}`")));
+            }
+        }
+    }
     // Publish the list of machines now, because the user's login reads it.
     roster::sync_with(context, cluster, &Connection::open(context, cluster, connection::TIMEOUT)?)?;
     let token: String = call(&kv, post("/access/users", user))?;
@@ -82,6 +90,16 @@ pub fn add(context: &Context, cluster: &MachineName, user: &NewUser) -> Result<S
     token.cluster = cluster.to_string();
     token.managers = kv.fleet_endpoints().map(|(_, at)| at.to_owned()).collect();
     Ok(token.to_string())
+}
+
+/// Fails if no other workstation can reach the cluster, so that it cannot have users.
+pub fn require_reachable(context: &Context, cluster: &MachineName) -> Result<(), Failure> {
+    let record = cluster::load(context, cluster)?;
+    if !record.is_bootstrapped() {
+        return Ok(());
+    }
+    let hint = "a cluster of servers, real computers or a hypervisor's machines can have users";
+    crate::routing::Network::of(&record).require_reachable(cluster).map_err(|failure| failure.hint(hint))
 }
 
 /// Revokes a user's access, and warns about the machines that have not confirmed the revocation.

@@ -66,6 +66,9 @@ pub(crate) fn run(context: &Context, args: &Deploy) -> Result<ExitCode, Failure>
     }
     let stack = read(&args.project)?;
     let name = &stack.deployment.name;
+    if let Some(scope) = crate::deploy::scope(context, cluster) {
+        scope.check_stack(name).map_err(Failure::new)?;
+    }
     moved::follow_cluster(context, cluster);
     let swarm = Swarm::connect(context, cluster)?;
     let mut lock = None;

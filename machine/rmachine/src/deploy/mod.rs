@@ -27,11 +27,15 @@ use std::collections::BTreeSet;
 use std::ffi::OsString;
 use std::time::Duration;
 
+use access_core::stacks::Scope;
 use compose_core::Deployment;
 use forecast::Effect;
 use images::{Images, Resolve};
 use machine_cluster::users;
+use machine_control::context::Context;
+use machine_control::credential;
 use machine_control::failure::{self, Failure};
+use machine_types::MachineName;
 use observed::Observed;
 use plan::{Action, Plan};
 use record::{Lock, Owner, Record};
@@ -106,6 +110,9 @@ impl Stack {
         let plan = Plan::new(&deployment, &observed);
         let role = users::role(&swarm.context.store.cluster(swarm.cluster));
         problems.extend(problems::find(&deployment, &observed, &plan, settings.prune, role));
+        if let Some(scope) = scope(swarm.context, swarm.cluster) {
+            problems.extend(problems::beyond(&scope, &deployment, &observed, &plan));
+        }
         Ok(Prepared {
             swarm,
             stack: self,
@@ -124,6 +131,11 @@ impl Stack {
     pub(crate) fn builds(&self) -> Vec<&str> {
         self.deployment.services.iter().filter(|it| it.build.is_some()).map(|it| it.key.as_str()).collect()
     }
+}
+
+/// Returns the stacks that this workstation's user owns, or `None` if the user is not limited to some.
+pub(crate) fn scope(context: &Context, cluster: &MachineName) -> Option<Scope> {
+    credential::user(&context.store.cluster(cluster))?.scope
 }
 
 fn image_services<'a>(
@@ -241,7 +253,7 @@ impl Prepared<'_> {
         let manager = self.swarm.manager();
         let images = Images::new(self.swarm.context, self.swarm.cluster, &manager);
         let mut services = image_services(&mut self.deployment, &self.observed, self.settings.resolve);
-        images.build(&self.stack.arguments, &mut services)?;
+        images.build(&self.stack.deployment.name, &self.stack.arguments, &mut services)?;
         self.observed = Observed::of(self.swarm, &self.deployment)?;
         self.plan = Plan::new(&self.deployment, &self.observed);
         Ok(())

@@ -1,7 +1,8 @@
 //! Finds everything for which the swarm would refuse a part of a deployment, before any part is sent. It does no I/O.
 
 use access_core::deploy::{self, Surroundings};
-use compose_core::{Deployment, Service};
+use access_core::stacks::{Kind, Scope};
+use compose_core::{Deployment, FileKind, NAMESPACE_LABEL, Service};
 use machine_cluster::users::Role;
 use serde_json::Value;
 
@@ -55,6 +56,48 @@ pub(super) fn find(
         problems.extend(found.map(|problem| format!("services.{}: {problem}", service.key)));
     }
     problems
+}
+
+/// Returns what a deployment needs beyond the stacks, ports and shared objects that its user was granted.
+pub(super) fn beyond(
+    scope: &Scope,
+    deployment: &Deployment,
+    observed: &Observed,
+    plan: &Plan,
+) -> Vec<String> {
+    let own = Some(deployment.name.as_str());
+    let mut checks = Vec::new();
+    for network in &deployment.networks {
+        let name = &network.name;
+        match observed.networks.get(name) {
+            Some(it) => {
+                checks.push(scope.check_use(Kind::Network, name, it["Labels"][NAMESPACE_LABEL].as_str()))
+            }
+            None if network.spec.is_some() => checks.push(scope.check_new(Kind::Network, name, own)),
+            None => {}
+        }
+    }
+    for file in &deployment.files {
+        let kind = if file.kind == FileKind::Secret { Kind::Secret } else { Kind::Config };
+        match observed.files.get(&(file.kind, file.name.clone())) {
+            Some(stored) => checks.push(scope.check_use(kind, &file.name, stack_of(stored))),
+            None if file.spec.is_some() => checks.push(scope.check_new(kind, &file.name, own)),
+            None => {}
+        }
+    }
+    for (service, action) in deployment.services.iter().zip(&plan.actions) {
+        // `find` reports a spec that is not valid.
+        if let Ok(spec) = normalised(&service.spec)
+            && (*action != Action::Keep || super::plan::is_built(service, deployment))
+        {
+            checks.push(
+                scope
+                    .check_resources(&spec)
+                    .map_err(|problem| format!("services.{}: {problem}", service.key)),
+            );
+        }
+    }
+    checks.into_iter().filter_map(Result::err).collect()
 }
 
 fn needs_admin(field: &str) -> String {
@@ -144,5 +187,19 @@ mod tests {
         assert!(
             problems(&deployment, &observed, false, Some(Role::Deploy)).contains("needs the role `admin`")
         );
+    }
+
+    #[test]
+    fn the_owner_of_a_stack_learns_in_the_plan_what_to_ask_for() {
+        let deployment =
+            shop(json!({ "EndpointSpec": { "Ports": [{ "PublishedPort": 80, "TargetPort": 80 }] } }));
+        let mut observed = deployed(&deployment);
+        observed.services.clear();
+        let plan = Plan::new(&deployment, &observed);
+        let mut scope = Scope::default();
+        scope.stacks.insert("shop".into());
+        assert!(beyond(&scope, &deployment, &observed, &plan).join("\n").ends_with("`--port 80`"));
+        scope.ports.insert("80".parse().unwrap());
+        assert_eq!(beyond(&scope, &deployment, &observed, &plan), [""; 0]);
     }
 }

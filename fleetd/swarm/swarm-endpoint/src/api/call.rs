@@ -16,10 +16,11 @@ use tokio::net::UnixStream;
 use tokio_stream::StreamExt as _;
 use tokio_util::io::ReaderStream;
 
+use super::guarded::Transcript;
 use crate::client::{Request, Response, broken, full, read_json};
 use crate::engine::Engine;
 use crate::engines::Engines;
-use crate::{Endpoint, Filter, Result, port};
+use crate::{Endpoint, Filter, Guard, Result, port};
 
 pub(super) const JSON: &str = "application/json";
 const LONGEST_BODY: usize = 4 << 20;
@@ -32,7 +33,9 @@ pub(super) struct Call<'a> {
     pub(super) exchange: &'a mut Exchange,
     /// The request as it will be forwarded.
     pub(super) request: Request,
-    pub(super) filter: Option<Filter>,
+    pub(super) filter: Option<(&'a dyn Guard, Filter)>,
+    /// Where the answer is noted for a guard.
+    pub(super) transcript: Option<&'a mut Transcript>,
 }
 
 impl<'a> Call<'a> {
@@ -51,7 +54,7 @@ impl<'a> Call<'a> {
         if !carries_archive(&request) {
             request.body = exchange.body(LONGEST_BODY).await.map_err(client_error)?.into();
         }
-        Ok(Self { endpoint, engines: &endpoint.engines, exchange, request, filter: None })
+        Ok(Self { endpoint, engines: &endpoint.engines, exchange, request, filter: None, transcript: None })
     }
 
     /// Returns the whole JSON body, and the fields that the caller needs decoded as `T`.
@@ -83,10 +86,11 @@ impl<'a> Call<'a> {
 
     pub(super) async fn reply(&mut self, status: StatusCode, document: impl Into<Value>) -> Result {
         let mut document = document.into();
-        if let Some(filter) = self.filter {
-            filter(&mut document);
+        if let Some((guard, filter)) = self.filter {
+            guard.filter(&self.request, filter, &mut document);
         }
         let body = if document.is_null() { Vec::new() } else { line(&document) };
+        note(&mut self.transcript, status, &body, true);
         self.exchange.reply(status, JSON, &body).await.map_err(client_error)
     }
 
@@ -145,6 +149,7 @@ impl<'a> Call<'a> {
         self.exchange.headers = end_to_end(head.headers);
         if body.size_hint().exact().is_some_and(|length| length <= LONGEST_BODY as u64) {
             let bytes = body.collect().await.map_err(broken)?.to_bytes();
+            note(&mut self.transcript, head.status, &bytes, true);
             return self.exchange.reply(head.status, "", &bytes).await.map_err(client_error);
         }
         let mut reply = self.exchange.stream(head.status, "").await.map_err(client_error)?;
@@ -153,11 +158,13 @@ impl<'a> Call<'a> {
                 frame = body.frame() => frame,
                 () = reply.closed() => return Ok(()),
             };
-            let Some(frame) = frame else { return reply.end().await.map_err(client_error) };
-            reply
-                .send(&frame.map_err(broken)?.into_data().unwrap_or_default())
-                .await
-                .map_err(client_error)?;
+            let Some(frame) = frame else {
+                note(&mut self.transcript, head.status, &[], true);
+                return reply.end().await.map_err(client_error);
+            };
+            let bytes = frame.map_err(broken)?.into_data().unwrap_or_default();
+            note(&mut self.transcript, head.status, &bytes, false);
+            reply.send(&bytes).await.map_err(client_error)?;
         }
     }
 
@@ -174,6 +181,18 @@ impl<'a> Call<'a> {
         let (reader, writer, mut head) = client.map_err(client_error)?.into_parts();
         head.wait().await;
         port::splice(reader, writer, engine).await.map_err(client_error)
+    }
+}
+
+/// Adds a part of an answer to the transcript, if there is one.
+pub(super) fn note(
+    transcript: &mut Option<&mut Transcript>,
+    status: StatusCode,
+    bytes: &[u8],
+    is_last: bool,
+) {
+    if let Some(transcript) = transcript {
+        transcript.add(status, bytes, is_last);
     }
 }
 

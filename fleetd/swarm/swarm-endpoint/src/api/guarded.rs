@@ -8,7 +8,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use engine_http::{Exchange, Handler};
-use serde_json::Value;
+use http::StatusCode;
+use serde_json::{Value, json};
 use swarm_api::ApiError;
 
 use super::call::{Call, field};
@@ -25,6 +26,36 @@ pub trait Guard: Send + Sync {
     /// Admits or rejects a request, and may modify it. The body of an archive upload is empty here. If a filter is
     /// returned, the response must be one JSON document.
     fn admit<'a>(&'a self, request: &'a mut Request) -> BoxFuture<'a, Result<Option<Filter>, ApiError>>;
+
+    /// Applies the filter that [`Guard::admit`] has returned for `request`. A guard may spare parts of the document.
+    fn filter(&self, _request: &Request, filter: Filter, document: &mut Value) {
+        filter(document);
+    }
+
+    /// Reports the answer to the latest admitted request, unless that request only reads. `body` is the end of the
+    /// answer's body. A client's requests never overlap. A request that is interrupted has no answer.
+    fn conclude(&self, _status: u16, _body: &[u8]) {}
+}
+
+/// The status and the end of the body of an answer.
+#[derive(Default)]
+pub(super) struct Transcript {
+    status: Option<u16>,
+    tail: Vec<u8>,
+    /// Whether the engine has finished the answer.
+    is_whole: bool,
+}
+
+impl Transcript {
+    const KEPT: usize = 16 << 10;
+
+    /// Adds a part of the body. `is_last` says that no other part follows.
+    pub(super) fn add(&mut self, status: StatusCode, bytes: &[u8], is_last: bool) {
+        self.status = Some(status.as_u16());
+        self.is_whole = is_last;
+        self.tail.extend(&bytes[bytes.len().saturating_sub(Self::KEPT)..]);
+        self.tail.drain(..self.tail.len().saturating_sub(Self::KEPT));
+    }
 }
 
 struct Guarded {
@@ -67,15 +98,19 @@ impl Endpoint {
 
 impl Handler for Guarded {
     async fn handle(&self, exchange: &mut Exchange) -> io::Result<()> {
+        let mut transcript = Transcript::default();
+        let mut is_change = false;
         let answer = async {
             let mut call = Call::read(&self.endpoint, exchange).await?;
             match self.guard.admit(&mut call.request).await {
-                Ok(filter) => call.filter = filter,
+                Ok(filter) => call.filter = filter.map(|filter| (&*self.guard, filter)),
                 Err(refusal) => {
                     call.discard_archive().await;
                     return Err(refusal);
                 }
             }
+            is_change = !call.request.method.is_safe();
+            call.transcript = is_change.then_some(&mut transcript);
             if let Some(socket) = &self.engine {
                 return call.forward_to_socket(socket).await;
             }
@@ -84,6 +119,14 @@ impl Handler for Guarded {
             route(call, method.as_str(), &path)?.await
         };
         let outcome = answer.await;
+        match (transcript.status, &outcome) {
+            // An answer that is whole counts, even if its client has not stayed for it.
+            (Some(status), _) if transcript.is_whole => self.guard.conclude(status, &transcript.tail),
+            (None, Err(error)) if is_change => {
+                self.guard.conclude(error.status, json!({ "message": error.message }).to_string().as_bytes());
+            }
+            _ => {}
+        }
         finish(exchange, outcome).await
     }
 }

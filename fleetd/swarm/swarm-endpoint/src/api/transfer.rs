@@ -15,7 +15,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::io::ReaderStream;
 
 use super::Call;
-use super::call::{JSON, client_error, line};
+use super::call::{JSON, client_error, line, note};
 use crate::Result;
 use crate::client::{self, Body, Messages, Request, broken, text};
 use crate::engine::Engine;
@@ -96,7 +96,11 @@ async fn report(
 
 /// Sends an archive to all `engines`. The response looks like a single engine's, since clients read names and ids from
 /// it.
-async fn upload(call: Call<'_>, engines: &[Arc<Engine>], archive: ReaderStream<engine_http::Body>) -> Result {
+async fn upload(
+    mut call: Call<'_>,
+    engines: &[Arc<Engine>],
+    archive: ReaderStream<engine_http::Body>,
+) -> Result {
     let request = &call.request;
     let mut outlets = Vec::new();
     let all = each(engines, |engine| {
@@ -108,9 +112,11 @@ async fn upload(call: Call<'_>, engines: &[Arc<Engine>], archive: ReaderStream<e
     let (outcomes, ()) = tokio::join!(all, distribute(archive, outlets));
     let failure = failure(&outcomes);
     let (_, messages) = successes(outcomes)?.remove(0);
+    let lines: Vec<_> = messages.iter().chain(&failure).map(line).collect();
+    note(&mut call.transcript, StatusCode::OK, &lines.concat(), true);
     let mut reply = call.exchange.stream(StatusCode::OK, JSON).await.map_err(client_error)?;
-    for message in messages.into_iter().chain(failure) {
-        reply.send(&line(&message)).await.map_err(client_error)?;
+    for line in lines {
+        reply.send(&line).await.map_err(client_error)?;
     }
     reply.end().await.map_err(client_error)
 }

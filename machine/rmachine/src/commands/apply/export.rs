@@ -212,6 +212,7 @@ fn user_lines(users: &[users::Listed]) -> Vec<String> {
         let mut keys = vec![format!("role: {}", user.role)];
         keys.extend(user.reusable.then(|| "ci: true".to_owned()));
         keys.extend(user.namespace.iter().map(|namespace| format!("namespace: {}", scalar(namespace))));
+        keys.extend(user.scope.iter().flat_map(super::users::scope_keys));
         lines.push(format!("  {}: {{ {} }}", scalar(&user.name), keys.join(", ")));
     }
     lines

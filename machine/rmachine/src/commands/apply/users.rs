@@ -2,6 +2,7 @@
 //! whose settings differ from the file, because someone has to pass each new token on to its user. A user whose
 //! credential has expired does not count as missing.
 
+use access_core::stacks::Scope;
 use apply_core::file::User;
 use apply_core::{Kind, Object};
 use machine_cluster::cluster;
@@ -10,6 +11,7 @@ use machine_cluster::users::{self, Listed, NewUser, Role, State};
 use machine_control::context::Context;
 use machine_control::failure::Failure;
 use machine_types::MachineName;
+use serde_json::json;
 
 use super::Run;
 use super::input::Input;
@@ -20,8 +22,9 @@ pub(super) fn desired(input: &Input) -> Result<Vec<Object>, Failure> {
         let role: Role = user.role.parse().expect("the parser admits only roles");
         let mut new = NewUser::new(&user.name, role);
         new.namespace.clone_from(&user.namespace);
+        new.scope = scope(user).map_err(|problem| input.at(&user.at, Failure::new(problem)))?;
         new.check().map_err(|problem| input.at(&user.at, Failure::new(problem)))?;
-        Ok(object(&user.name, role, user.is_ci, user.namespace.as_deref()))
+        Ok(object(&user.name, role, user.is_ci, user.namespace.as_deref(), new.scope.as_ref()))
     };
     input.file.users.iter().flatten().map(checked).collect()
 }
@@ -30,7 +33,9 @@ pub(super) fn observe(run: &Run<'_>) -> Result<Vec<Object>, Failure> {
     let listed = current(run.context, run.cluster)?;
     Ok(listed
         .iter()
-        .map(|user| object(&user.name, user.role, user.reusable, user.namespace.as_deref()))
+        .map(|user| {
+            object(&user.name, user.role, user.reusable, user.namespace.as_deref(), user.scope.as_ref())
+        })
         .collect())
 }
 
@@ -70,6 +75,9 @@ pub(super) fn store(run: &Run<'_>, name: &str) -> Result<(), Failure> {
     if let Some(namespace) = &user.namespace {
         words.extend(["--namespace", namespace.as_str()]);
     }
+    for (flag, values) in [("--stack", &user.stacks), ("--port", &user.ports), ("--use", &user.uses)] {
+        words.extend(values.iter().flat_map(|value| [flag, value.as_str()]));
+    }
     cluster_command(run, words)
 }
 
@@ -94,8 +102,25 @@ pub(super) fn refuse_own(run: &Run<'_>, name: &str) -> Result<(), Failure> {
     Ok(())
 }
 
-fn object(name: &str, role: Role, is_ci: bool, namespace: Option<&str>) -> Object {
-    Object::new(Kind::User, name, format!("{role} {is_ci} {}", namespace.unwrap_or(name)))
+fn scope(user: &User) -> Result<Option<Scope>, String> {
+    let mut scope = Scope::default();
+    scope.stacks.extend(user.stacks.iter().cloned());
+    scope.ports = user.ports.iter().map(|text| text.parse()).collect::<Result<_, _>>()?;
+    scope.uses = user.uses.iter().map(|text| text.parse()).collect::<Result<_, _>>()?;
+    Ok((scope != Scope::default()).then_some(scope))
+}
+
+/// Returns the keys of a user's entry that grant a scope. `stacks` is never left out, since that would grant all stacks.
+pub(super) fn scope_keys(scope: &Scope) -> Vec<String> {
+    let mut keys = vec![format!("stacks: {}", json!(scope.stacks))];
+    keys.extend((!scope.ports.is_empty()).then(|| format!("ports: {}", json!(scope.ports))));
+    keys.extend((!scope.uses.is_empty()).then(|| format!("use: {}", json!(scope.uses))));
+    keys
+}
+
+fn object(name: &str, role: Role, is_ci: bool, namespace: Option<&str>, scope: Option<&Scope>) -> Object {
+    let scope = scope.map(|scope| format!(" {scope}")).unwrap_or_default();
+    Object::new(Kind::User, name, format!("{role} {is_ci} {}{scope}", namespace.unwrap_or(name)))
 }
 
 fn find<'a>(run: &Run<'a>, name: &str) -> &'a User {

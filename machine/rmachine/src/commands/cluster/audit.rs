@@ -46,10 +46,12 @@ pub(super) fn run(context: &Context, args: &Audit) -> Result<ExitCode, Failure> 
             it.machine,
             it.action,
             it.refusal.unwrap_or_default(),
+            it.details,
+            it.outcome,
         ]
     });
     print_table(
-        ["Time", "User", "Role", "From", "Machine", "Action", "Refusal"],
+        ["Time", "User", "Role", "From", "Machine", "Action", "Refusal", "Details", "Outcome"],
         rows,
         args.format.is_some(),
     );

@@ -3,6 +3,8 @@
 use std::process::ExitCode;
 use std::time::Duration;
 
+use access_core::stacks::{Ports, Scope, Shared};
+use access_core::wire::Settings;
 use clap::{Args, Subcommand};
 use machine_cluster::cluster;
 use machine_cluster::users::{self, NewUser, Role, State};
@@ -26,6 +28,9 @@ pub(super) struct User {
 #[derive(Debug, Subcommand)]
 enum Action {
     /// Add a user, and print their token for `cluster login`
+    ///
+    /// A user who has not logged in yet, or whose credential has ended, gets a new
+    /// token, and keeps the settings that the flags do not name.
     Add(Add),
     /// List users
     Ls {
@@ -50,15 +55,25 @@ struct Add {
     cluster: MachineName,
     /// Name of the user
     user: String,
-    /// Role of the user: read, deploy or admin
-    #[arg(long, default_value = "read")]
-    role: Role,
+    /// Role of the user: read, deploy or admin [default: read]
+    #[arg(long)]
+    role: Option<Role>,
+    /// Limit the deploy role to this stack; may be repeated [default: all stacks]
+    #[arg(long = "stack", value_name = "NAME")]
+    stacks: Vec<String>,
+    /// Let the stacks publish this port or range; may be repeated
+    #[arg(long = "port", value_name = "PORT")]
+    ports: Vec<Ports>,
+    /// Let the stacks use a network, secret, config or volume that they do not
+    /// own, such as network:proxy; may be repeated
+    #[arg(long = "use", value_name = "KIND:NAME")]
+    uses: Vec<Shared>,
     /// Make the login token reusable, so that it can be stored in a CI variable
     #[arg(long)]
     ci: bool,
-    /// Expire the credential after it has been unused for this long
-    #[arg(long, default_value = "90d", value_name = "DURATION", value_parser = duration)]
-    expires: Duration,
+    /// Expire the credential after it has been unused for this long [default: 90d]
+    #[arg(long, value_name = "DURATION", value_parser = duration)]
+    expires: Option<Duration>,
     /// Kubernetes namespace that the deploy role can edit [default: the user's name]
     #[arg(long, value_name = "NAME")]
     namespace: Option<String>,
@@ -80,13 +95,41 @@ pub(super) fn run(context: &Context, User { action }: &User) -> Result<ExitCode,
     Ok(ExitCode::SUCCESS)
 }
 
+impl Add {
+    fn settings(&self) -> Settings {
+        let mut settings = Settings::default();
+        settings.role = self.role;
+        settings.namespace.clone_from(&self.namespace);
+        settings.life_seconds = self.expires.map(|life| life.as_secs().try_into().unwrap_or(i64::MAX));
+        settings.reusable = self.ci.then_some(true);
+        settings.scope.stacks.extend(self.stacks.iter().cloned());
+        settings.scope.ports.extend(&self.ports);
+        settings.scope.uses.extend(self.uses.iter().cloned());
+        settings
+    }
+}
+
 fn add(context: &Context, args: &Add) -> Result<(), Failure> {
-    let mut user = NewUser::new(&args.user, args.role);
-    user.namespace = args.namespace.clone();
-    user.life_seconds = args.expires.as_secs().try_into().unwrap_or(i64::MAX);
-    user.reusable = args.ci;
+    let name = &args.user;
+    access_core::wire::check_name(name).map_err(|reason| Failure::new(reason).code(Failure::MISUSED))?;
+    users::require_reachable(context, &args.cluster)?;
+    let listed = users::list(context, &args.cluster)?;
+    // After a restore, a name may also have a record from a former CA.
+    let previous = listed.iter().filter(|it| it.name == *name).min_by_key(|it| it.state == State::FormerCa);
+    let user = args.settings().complete(name, previous);
     say!("{}", users::add(context, &args.cluster, &user)?);
-    if args.ci {
+    if previous.is_some() {
+        eprintln!(
+            "note: user `{name}` existed, and now has {}; to start afresh, remove it first",
+            flags_of(&user)
+        );
+    }
+    if user.role == Role::Deploy && user.scope.is_none() {
+        eprintln!(
+            "warning: user `{name}` may change every stack, and read the secrets and volumes of all; `--stack NAME` limits it"
+        );
+    }
+    if user.reusable {
         eprintln!(
             "hint: keep this token in the secret variable RMACHINE_TOKEN; each job runs `rmachine cluster login`"
         );
@@ -101,10 +144,32 @@ fn add(context: &Context, args: &Add) -> Result<(), Failure> {
     Ok(())
 }
 
+/// Returns the flags of `user add` that give a user these rights.
+fn flags_of(user: &NewUser) -> String {
+    let mut words = vec![format!("--role {}", user.role)];
+    words.extend(user.scope.as_ref().map(Scope::to_string));
+    words.extend(user.namespace.iter().map(|namespace| format!("--namespace {namespace}")));
+    words.extend(user.reusable.then(|| "--ci".to_owned()));
+    format!("`{}`", words.join(" "))
+}
+
+/// Returns the stacks, the ports and the shared objects of a user, as cells of the table.
+fn scope_cells(role: Role, scope: Option<&Scope>) -> [String; 3] {
+    fn cell(values: impl IntoIterator<Item = impl ToString>) -> String {
+        Vec::from_iter(values.into_iter().map(|value| value.to_string())).join(",")
+    }
+    match scope {
+        Some(scope) => [cell(&scope.stacks), cell(&scope.ports), cell(&scope.uses)],
+        None if role == Role::Read => Default::default(),
+        None => ["*"; 3].map(str::to_owned),
+    }
+}
+
 fn list(context: &Context, cluster: &MachineName, as_json: bool) -> Result<(), Failure> {
     let rows = users::list(context, cluster)?.into_iter().map(|user| {
         let kind = if user.reusable { "ci" } else { "workstation" };
         let namespace = user.namespace.unwrap_or_default();
+        let [stacks, ports, uses] = scope_cells(user.role, user.scope.as_ref());
         [
             user.name,
             user.role.to_string(),
@@ -112,9 +177,16 @@ fn list(context: &Context, cluster: &MachineName, as_json: bool) -> Result<(), F
             user.state.to_string(),
             date(user.valid_until),
             namespace,
+            stacks,
+            ports,
+            uses,
         ]
     });
-    print_table(["Name", "Role", "Kind", "State", "Expires", "Namespace"], rows, as_json);
+    print_table(
+        ["Name", "Role", "Kind", "State", "Expires", "Namespace", "Stacks", "Ports", "Uses"],
+        rows,
+        as_json,
+    );
     Ok(())
 }
 

@@ -2,7 +2,8 @@
 //! architectures. Neither a registry nor an engine on the workstation is needed.
 //!
 //! A build gives access to its machine, so the role `deploy` may not build on the cluster. Such a user builds with the
-//! engine that `docker` talks to, and the images are pushed.
+//! engine that `docker` talks to, and the images are pushed. The owner of a stack may push only names below the stack's
+//! name, so its images travel under such names. The services keep theirs, because they pin the images by id.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
@@ -38,7 +39,12 @@ struct Order<'a> {
 impl Images<'_> {
     /// Builds the images of the services that have `build`, and pins them in all services that name them. `compose` has
     /// the flags that select the project.
-    pub(crate) fn build(&self, compose: &[OsString], services: &mut [Service<'_>]) -> Result<(), Failure> {
+    pub(crate) fn build(
+        &self,
+        stack: &str,
+        compose: &[OsString],
+        services: &mut [Service<'_>],
+    ) -> Result<(), Failure> {
         let built = || services.iter().filter(|service| service.is_built);
         let images = Vec::from_iter(built().map(Service::image).collect::<BTreeSet<_>>());
         if images.is_empty() {
@@ -47,7 +53,17 @@ impl Images<'_> {
         let order = Order { compose, services: built().map(|service| service.name).collect(), images };
         let user = credential::user(&self.context.store.cluster(self.cluster));
         let builds = match user {
-            Some(user) if user.role != access_core::Role::Admin => self.build_here(&order)?,
+            Some(user) if user.role != access_core::Role::Admin => {
+                let name = |image: &String| match &user.scope {
+                    Some(scope) if scope.check_image(image).is_err() => {
+                        let service =
+                            built().find(|service| service.image() == *image).map_or("", |it| it.name);
+                        format!("{stack}/build:{service}")
+                    }
+                    _ => image.clone(),
+                };
+                self.build_here(&order, &Vec::from_iter(order.images.iter().map(name)))?
+            }
             _ => self.build_on_cluster(&order)?,
         };
         for service in services {
@@ -92,13 +108,17 @@ impl Images<'_> {
         Ok(builds)
     }
 
-    fn build_here(&self, order: &Order<'_>) -> Result<Builds, Failure> {
+    /// Builds with the user's own engine. `names` has the name under which each of the order's images is pushed.
+    fn build_here(&self, order: &Order<'_>, names: &[String]) -> Result<Builds, Failure> {
         eprintln!(
             "Building {} with your own Docker, since only administrators build on the cluster",
             order.services.join(", ")
         );
         order.run(Command::new("docker"))?;
-        let pushed = push::to_cluster(self.context, self.cluster, &order.images, None)?;
+        for (image, name) in order.images.iter().zip(names).filter(|(image, name)| image != name) {
+            push::output(Command::new("docker").args(["tag", "--", image, name]))?;
+        }
+        let pushed = push::to_cluster(self.context, self.cluster, names, None)?;
         Ok(order.images.iter().cloned().zip(pushed.into_iter().map(|build| [build].into())).collect())
     }
 }

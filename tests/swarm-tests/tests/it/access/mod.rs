@@ -3,6 +3,7 @@
 
 mod removal;
 mod roles;
+mod stacks;
 
 use swarm_tests::machines::{boot, provision};
 use swarm_tests::users::{User, first_token};

@@ -34,6 +34,7 @@ fn each_role_does_its_work_and_no_more() {
     }
     a_reader_sees_no_secrets(&ana);
     a_deployer_reaches_no_host(&team, &ci);
+    a_deployer_shares_nothing_with_a_host(&team, &ci);
     a_deployer_replaces_no_image_of_a_host(&team, &ci);
     User::log_in(&team.desk, "job2", &token).must(&format!("{DOCKER} stack rm shop"));
 
@@ -43,7 +44,7 @@ fn each_role_does_its_work_and_no_more() {
         "ana *admin .*node2 *POST /containers/create (box)",
         "eve *read .*log in",
         "ci .*(x) .*Type=bind",
-        "(engine) .*POST /services/create (agent)",
+        "(engine) .*POST /services/create (agent) .*replicas 0, image busybox.* done",
         "(anonymous) .*log in .*used already",
         "ana *admin *192.168.77.3 *node1 *store: put /greeting",
         "eve *read .*store: Put .*permission denied",
@@ -142,6 +143,33 @@ fn a_deployer_reaches_no_host(team: &Team, ci: &User<'_>) {
     ci.refuses(&format!("{DOCKER} service rollback -d agent"), "Type=bind");
 }
 
+fn a_deployer_shares_nothing_with_a_host(team: &Team, ci: &User<'_>) {
+    const CREATE: &str = "service create -d --no-resolve-image --replicas 0";
+    const BIND: &str = "--mount type=bind,src=/run,dst=/h";
+    team.manager.must(&format!(
+        "echo a | docker secret create api-key -; docker {CREATE} --name tool {BIND} --secret api-key busybox"
+    ));
+    team.manager.must("docker service update -d --secret-rm api-key tool");
+    let anonymous = team.manager.must("docker volume create");
+    team.worker.must("setsid -f busybox nc -l -p 2222 >>log 2>&1");
+    team.worker.wait_for("ss -Hltn | grep -c :2222", "1");
+    for (flags, field) in [
+        ("--secret api-key", "ContainerSpec.Secrets"),
+        (&format!("--mount src={anonymous},dst=/conf"), "the name of an anonymous volume"),
+        ("-p 2222:22", "PublishedPort=2222, on which a program"),
+    ] {
+        ci.refuses(&format!("{DOCKER} {CREATE} --name y {flags} busybox"), field);
+    }
+    // The port of a removed service is free at once.
+    for _ in 0..2 {
+        ci.must(&format!("{DOCKER} {CREATE} --name mine -p 8090:80 --mount src=mine,dst=/d busybox; sleep 1; {DOCKER} service rm mine"));
+    }
+    ci.must(&format!("{DOCKER} {CREATE} --name mine --mount src=mine,dst=/d busybox"));
+    team.manager.must(&format!("docker {CREATE} --name saver {BIND} --mount src=mine,dst=/d busybox"));
+    ci.refuses(&format!("{DOCKER} service update -d --env-add A=b mine"), "a volume that leads to a host");
+    ci.must(&format!("{DOCKER} service scale -d mine=0; {DOCKER} service rm mine"));
+}
+
 fn a_deployer_replaces_no_image_of_a_host(team: &Team, ci: &User<'_>) {
     const REFUSAL: &str = "the role `deploy` does not allow the tag";
     let unit = |image: &str| format!(r"printf '[Service]\nExecStart=/usr/bin/docker run --rm {image}\n'");
@@ -149,6 +177,7 @@ fn a_deployer_replaces_no_image_of_a_host(team: &Team, ci: &User<'_>) {
     team.manager.must(&format!("{} >job.service; fleetctl submit job.service", unit("job:1")));
     team.worker
         .must(&format!("mkdir -p /etc/systemd/system; {} >/etc/systemd/system/own.service", unit("own")));
+    team.manager.must(r"printf '[Service]\nExecStart=/usr/bin/docker exec shop true\n' >b.service; fleetctl submit b.service");
     team.worker.must("docker tag busybox manual; docker create manual");
     let id = ci.must("tar -c stack.yml | docker import -");
     for image in ["probe:1", "job:1", "own", "manual", "fedora"] {
@@ -159,6 +188,7 @@ fn a_deployer_replaces_no_image_of_a_host(team: &Team, ci: &User<'_>) {
         let answer = ci.must(&format!("{CURL} -X PUT -d '{build}' https://{MANAGER}:49153/fleet/v1/images"));
         assert!(answer.contains(REFUSAL), "{answer}");
     }
+    ci.refuses("rmachine image push --machine node2 job:1", "since job.service uses the name");
     for name in [format!("pinned@{id}"), "0123456789ab:latest".to_owned()] {
         ci.must(&format!(
             "mkdir -p saved; docker save job:1 | tar -xC saved; sed -i s/job:1/{name}/ saved/manifest.json"

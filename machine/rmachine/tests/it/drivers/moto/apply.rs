@@ -159,9 +159,10 @@ fn backups_follow_the_file() {
 #[test]
 #[ignore = "needs root: `cargo xtask test` provides for it"]
 fn users_follow_the_file() {
-    let users = "users: { ada: read, job: { role: deploy, ci: true } }\n";
+    let users = "users: { ada: read, job: { role: deploy, ci: true, stacks: [shop], ports: [80, 8000-8010], use: 'network:a' } }\n";
     let Some(cloud) = start(&format!("{MACHINES}{users}")) else { return };
     apply(&cloud, "", "create manager a; set the labels of a to disk=ssd; add user ada; add user job");
+    cloud.ok("rmachine cluster user ls prod | grep '^job .* shop *80,8000-8010 *network:a$'");
     exported_file_changes_nothing(&cloud);
     edit(&cloud, "s/^users.*/users: { ada: admin }/");
     assert!(apply(&cloud, "", "").contains("`--prune` would replace user ada"));

@@ -2,6 +2,7 @@
 
 mod clients;
 mod routers;
+mod teams;
 
 use access_core::Role;
 use access_core::table::{Api, ROWS, Row};
@@ -19,6 +20,8 @@ const FROM_WORKSTATION: &str = "IpPermissions.1.IpProtocol=tcp&IpPermissions.1.F
 #[derive(Clone, Copy)]
 enum Rights {
     Of(Role),
+    /// The role `deploy` with a stack, apart from the routes of [`teams`].
+    OfStack,
     Creator,
     Worker,
     None,
@@ -47,6 +50,7 @@ fn each_credential_opens_its_rows_of_the_table_and_no_others() {
     wrong.extend(compare(&copy, Rights::Creator));
     wrong.extend(compare(&admin, Rights::Of(Role::Admin)));
     wrong.extend(compare(&Holder::user(&cloud, "deploy", "--role deploy"), Rights::Of(Role::Deploy)));
+    wrong.extend(compare_teams(&cloud));
     wrong.extend(compare(&Holder::user(&cloud, "read", "--role read"), Rights::Of(Role::Read)));
     wrong.extend(compare(&Holder::machine(&cloud, "w"), Rights::Worker));
     cloud.eventually("rmachine cluster user ls prod | grep 'workstation *expired'");
@@ -152,16 +156,36 @@ fn compare(holder: &Holder<'_>, rights: Rights) -> Vec<String> {
     for row in ROWS {
         let is_allowed = match rights {
             Rights::Of(role) => row.is_open_to(role),
+            Rights::OfStack => row.is_open_to(Role::Deploy),
             Rights::Creator => row.is_open_to_creator,
             Rights::Worker => row.is_open_to_workers,
             Rights::None => false,
         };
         let mut routes: Vec<_> = row.routes().filter(|route| !is_allowed || *route != LEAVE).collect();
+        if matches!(rights, Rights::OfStack) {
+            routes.retain(|route| !teams::names_object(row, *route));
+        }
         if row.api == Api::Engine {
             routes.extend(ROWS.iter().filter(|it| it.api == Api::Docker).flat_map(Row::routes));
         }
         for port in row.api.ports() {
             wrong.extend(holder.try_routes(row.api, *port, &routes, is_allowed));
+        }
+    }
+    wrong
+}
+
+/// Tries the table's routes with the credentials of two teams, each of which owns one stack. Only the routes that name
+/// an object of a stack differ from those of the role `deploy`, and they are tried with the objects of both teams.
+fn compare_teams(cloud: &Cloud) -> Vec<String> {
+    const TEAMS: [&str; 2] = ["shop", "pay"];
+    let holders = TEAMS.map(|team| Holder::user(cloud, team, &format!("--role deploy --stack {team}")));
+    let objects = TEAMS.map(|team| teams::Objects::create(cloud, team));
+    let mut wrong = Vec::new();
+    for (team, holder) in TEAMS.into_iter().zip(&holders) {
+        wrong.extend(compare(holder, Rights::OfStack));
+        for objects in &objects {
+            wrong.extend(objects.try_routes(cloud, team));
         }
     }
     wrong
