@@ -198,7 +198,9 @@ mod tests {
         let plan = Plan::new(&deployment, &observed);
         let mut scope = Scope::default();
         scope.stacks.insert("shop".into());
-        assert!(beyond(&scope, &deployment, &observed, &plan).join("\n").ends_with("`--port 80`"));
+        let problems = beyond(&scope, &deployment, &observed, &plan).join("\n");
+        assert!(problems.contains("`--use network:net`") && problems.ends_with("`--port 80`"), "{problems}");
+        scope.uses.insert("network:net".parse().unwrap());
         scope.ports.insert("80".parse().unwrap());
         assert_eq!(beyond(&scope, &deployment, &observed, &plan), [""; 0]);
     }

@@ -28,7 +28,7 @@ impl<'a> Objects<'a> {
         cloud.ok(&format!(
             "rmachine ssh a 'set -e; {IMPORT_BUSYBOX}; docker network create -d overlay {label} {stack}_it
              for kind in secret config; do echo a | docker $kind create {label} {stack}_it -; done
-             docker service create -d --no-resolve-image --constraint node.role==manager {label} --name {stack}_it box sleep 9999'"
+             docker service create -d --no-resolve-image --constraint node.role==manager {label} --name {stack}_it box busybox sleep 9999'"
         ));
         let container = format!("rmachine ssh a docker ps -q -f name={stack}_it | grep .");
         cloud.eventually(&container);
