@@ -135,14 +135,14 @@ pub const ROWS: &[Row] = &[
     row(Api::Fleet, Admin, "move, restore and forget volumes",
         "POST volumes/*/move volumes/*/restore
          DELETE volumes/* volumes/*/transfer"),
-    row(Api::Fleet, Admin, "begin, continue and cancel an upgrade or a removal",
+    row(Api::Fleet, Admin, "begin, continue and cancel an upgrade or a removal; report on an upgrade for any machine",
         "POST updates/upgrade/continue
-         PUT updates/upgrade updates/removal
+         PUT updates/upgrade updates/removal updates/upgrade-report/*
          DELETE updates/upgrade updates/removal"),
-    row(Api::Fleet, Admin, "take the lock for restarts; reject a release; report on an upgrade; report to the audit log; forward a join request",
+    row(Api::Fleet, Admin, "take the lock for restarts; reject a release; report to the audit log; forward a join request",
         "GET join/authority
          POST updates/v1/pre-reboot updates/v1/steady-state access/audit join
-         PUT updates/rejected/* updates/upgrade-report/*").and_workers(),
+         PUT updates/rejected/*").and_workers(),
     no_user(Api::Fleet, "register, renew the certificate and leave as a machine; get the images of its own tasks",
         "GET /swarm-node/ready /swarm-node/cluster-images
          POST join/renew /swarm-node/register /swarm-node/images /swarm-node/leave").and_workers(),

@@ -162,7 +162,12 @@ fn request(api: Api, base: &str, method: &str, pattern: &str) -> String {
         _ if pattern.starts_with('/') => "",
         _ => "/fleet/v1/",
     };
-    let query = if pattern == "/events" { "?until=1" } else { "" };
+    let query = match pattern {
+        "/events" => "?until=1",
+        // The rights depend on the call. This one, which starts a backup, is for managers only.
+        "/swarm-node/volume-backups" => "?call=%7B%22start%22%3A%7B%22volume%22%3A%22absent%22%7D%7D",
+        _ => "",
+    };
     let seconds = if STREAMS.contains(&pattern) { 3 } else { 60 };
     let body = if api == Api::Store { STORE_BODY } else { r#"{"Driver":"overlay"}"# };
     let method = match method {
