@@ -11,6 +11,8 @@ use kube_core::Version;
 
 use crate::{cargo, fetch, setup};
 
+/// The newest version whose servers conda-forge has. Long tests take newer ones from `NEWER_KUBERNETES`.
+const KUBERNETES: Version = Version { minor: 34, patch: 3 };
 const HELM: &str = "4.2.0";
 /// Kubernetes' programs, followed by Helm.
 const PROGRAMS: [&str; 7] = [
@@ -26,7 +28,7 @@ const PROGRAMS: [&str; 7] = [
 /// Installs Kubernetes' programs and Helm, unless these versions are already installed.
 pub(crate) fn install() -> Result<()> {
     let references = setup::references_dir();
-    let version = Version::DEFAULT.to_string();
+    let version = KUBERNETES.to_string();
     let name = format!("kubernetes-{version}-{HELM}");
     let dir = references.join(&name);
     let bin = references.join("usr/bin");

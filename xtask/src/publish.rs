@@ -7,9 +7,11 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::time::SystemTime;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, anyhow, ensure};
 use images::Signer;
+use kube_core::Version;
 
 use crate::{cargo, release, setup};
 
@@ -56,6 +58,9 @@ pub(crate) fn set_publisher(args: &PublisherArgs) -> Result<()> {
 pub(crate) fn run(args: &Args) -> Result<()> {
     ensure!(args.tag == TAG, "the tag is {}, but the version in Cargo.toml needs {TAG}", args.tag);
     ensure!(!TAG.ends_with("-dev"), "{TAG} is a development version: remove `-dev` in Cargo.toml");
+    Version::DEFAULT.check_fit_as_default(SystemTime::now()).map_err(|reason| {
+        anyhow!("{reason}: test a newer version, and raise `Version::DEFAULT` in kube-core")
+    })?;
     let url = fs::read_to_string(publisher_file("url"))?;
     let repository = url.trim().strip_suffix(DOWNLOADS);
     let repository = repository.context("the source names no repository: run `cargo xtask publisher URL`")?;

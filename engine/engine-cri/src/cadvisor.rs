@@ -1,8 +1,7 @@
 //! The three containerd API calls that cAdvisor, kubelet's metrics collector, makes.
 //!
 //! cAdvisor reads cgroups itself, and uses these calls to find the owner of each cgroup. Without these calls, its time
-//! series lack pod and container names, and pods lack network metrics. kubelet's `--containerd` flag points cAdvisor to
-//! the CRI socket.
+//! series lack pod and container names, and pods lack network metrics. kubed points cAdvisor to the CRI socket.
 
 use std::sync::Arc;
 

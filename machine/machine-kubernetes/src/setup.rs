@@ -30,6 +30,8 @@ const MIN_MEMORY: u32 = 1536;
 const MIN_DISK: u64 = 4000;
 /// The MiB that a kernel reserves before it reports the total memory.
 const KERNEL_MEMORY: u32 = 200;
+/// The newest minor version that releases up to 0.5.0 accept.
+const NEWEST_MINOR_OF_OLD_RELEASES: u16 = 35;
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 const LONGEST_POLL_INTERVAL: Duration = Duration::from_secs(15);
 /// How long a drain waits for kubelet to delete the pods that have finished. Without this wait, those pods would stay
@@ -68,7 +70,9 @@ pub fn survey(managers: &[Manager], version: Version, cancel: &Cancel) -> Result
     let one = async |manager: &Manager| {
         let kubed = manager.connect().await?;
         let arch = check(&manager.name, &kubed.inspect().await?)?;
-        Ok::<_, DriverError>((arch, kubed.status().await?, kubed.has_programs(version).await?))
+        let status = kubed.status().await?;
+        check_release(&manager.name, &status, version)?;
+        Ok::<_, DriverError>((arch, status, kubed.has_programs(version).await?))
     };
     let all = block_on(cancel, try_join_all(managers.iter().map(one)))?;
     let lacking = all.iter().filter(|(_, _, has_programs)| !has_programs).map(|(arch, ..)| *arch).collect();
@@ -97,6 +101,18 @@ fn check(name: &str, facts: &Facts) -> Result<Arch> {
         ),
         Some(arch) => Ok(arch),
     }
+}
+
+/// Refuses a manager whose kubed would reject `version`.
+fn check_release(name: &str, status: &Status, version: Version) -> Result<()> {
+    // A manager that is already in a cluster of this version has taken it from the other managers.
+    let has_it = status.version.is_some_and(|own| own.minor == version.minor);
+    if status.default_version.is_some() || version.minor <= NEWEST_MINOR_OF_OLD_RELEASES || has_it {
+        return Ok(());
+    }
+    Err(DriverError::check(format!("`{name}` runs a release that is too old for Kubernetes {version}")).hint(format!(
+        "run `rmachine upgrade {name}`, or choose a `--kubernetes-version` of 1.{NEWEST_MINOR_OF_OLD_RELEASES} or earlier"
+    )))
 }
 
 /// Returns the IPv4 addresses on a machine's interfaces.
@@ -363,5 +379,15 @@ mod tests {
         assert_eq!(part(json!({"installed": true, "ready": true, "version": "v1.33.0"})).unwrap(), "kubed");
         let problems = json!([{"part": "kube-apiserver", "reason": ""}, {"part": "kubelet", "reason": "", "failed": true}]);
         assert_eq!(part(json!({"installed": true, "problems": problems})).unwrap(), "kubelet");
+    }
+
+    #[test]
+    fn a_release_that_would_reject_the_version_is_refused_before_the_upload() {
+        let check = |status, minor| {
+            check_release("a", &serde_json::from_value(status).unwrap(), Version { minor, patch: 0 })
+        };
+        assert!(check(json!({}), 36).unwrap_err().hint.contains("`rmachine upgrade a`"));
+        assert!(check(json!({}), 35).is_ok() && check(json!({"version": "v1.36.1"}), 36).is_ok());
+        assert!(check(json!({"defaultVersion": "v1.36.2"}), 40).is_ok());
     }
 }

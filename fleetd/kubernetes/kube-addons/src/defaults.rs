@@ -8,6 +8,7 @@ use std::net::Ipv4Addr;
 
 use kube_client::Snapshot;
 use kube_client::objects::{Service, Untyped};
+use kube_core::Settings;
 use serde_json::{Value, json};
 
 use crate::writes::Write;
@@ -15,17 +16,12 @@ use crate::{dns_endpoints, metrics, volumes};
 
 const CONFIG_MAPS: &str = "/api/v1/namespaces/kube-system/configmaps";
 const SERVICES: &str = "/api/v1/namespaces/kube-system/services";
-const API_SERVICES: &str = "/apis/apiregistration.k8s.io/v1/apiservices";
+pub(crate) const API_SERVICES: &str = "/apis/apiregistration.k8s.io/v1/apiservices";
 const RECORD: &str = "rmachine-addons";
-const API: &str = "v1beta1.metrics.k8s.io";
 const METRICS_SERVICE: &str = "rmachine-metrics";
 
 pub(crate) fn record_watch() -> String {
     format!("{CONFIG_MAPS}?fieldSelector=metadata.name%3D{RECORD}")
-}
-
-pub(crate) fn api_watch() -> String {
-    format!("{API_SERVICES}?fieldSelector=metadata.name%3D{API}")
 }
 
 pub(crate) fn has_load_balancer(record: &Snapshot<Untyped>) -> bool {
@@ -36,7 +32,7 @@ pub(crate) fn plan(
     record: &Snapshot<Untyped>,
     api: &Snapshot<Untyped>,
     services: &Snapshot<Service>,
-    dns_address: Ipv4Addr,
+    settings: &Settings,
 ) -> Vec<Write> {
     let Some(record) = record.iter().next() else {
         let record = json!({"metadata": {"name": RECORD}, "data": {"load-balancer": "on"}});
@@ -51,27 +47,36 @@ pub(crate) fn plan(
     if !is_recorded("kube-dns") {
         // Check first, because creating the Service twice fails with an address-in-use error rather than a conflict.
         let is_missing = services.get(dns_endpoints::SERVICE).is_none();
-        let create = is_missing.then(|| Write::Create(SERVICES.into(), dns_service(dns_address)));
+        let create = is_missing.then(|| Write::Create(SERVICES.into(), dns_service(settings.dns_address())));
         plan.push(then_record(Vec::from_iter(create), "kube-dns", Some("created")));
     }
     if !is_recorded("storage-class") {
         let create = Write::Create(volumes::CLASSES.into(), storage_class());
         plan.push(then_record(vec![create], "storage-class", Some("created")));
     }
-    let backend = api.get(API).map(|api| &api.fields["spec"]["service"]);
-    match (backend.filter(|backend| backend["name"] != METRICS_SERVICE), is_recorded("metrics-api")) {
-        (None, false) if api.is_synced() => {
-            plan.push(then_record(metrics_api(), "metrics-api", Some("created")))
+    for version in settings.version.metrics_apis() {
+        let name = format!("{version}.metrics.k8s.io");
+        let key =
+            if version == "v1beta1" { "metrics-api".to_owned() } else { format!("metrics-api-{version}") };
+        let backend = api.get(&name).map(|api| &api.fields["spec"]["service"]);
+        match (backend.filter(|backend| backend["name"] != METRICS_SERVICE), is_recorded(&key)) {
+            (None, false) if api.is_synced() => {
+                plan.push(then_record(metrics_api(&name, version), &key, Some("created")))
+            }
+            // metrics-server has taken over. Its manifest names no port, so `kubectl apply` has left our port in place.
+            // Clear the record, so that our API is created again if metrics-server's is deleted.
+            (Some(theirs), true) => {
+                let reset = || {
+                    Write::Patch(
+                        format!("{API_SERVICES}/{name}"),
+                        json!({"spec": {"service": {"port": 443}}}),
+                    )
+                };
+                let reset = (theirs["port"] == metrics::PORT).then(reset);
+                plan.push(then_record(Vec::from_iter(reset), &key, None));
+            }
+            _ => {}
         }
-        // metrics-server has taken over. Its manifest names no port, so `kubectl apply` has left our port in place.
-        // Clear the record, so that our API is created again if metrics-server's is deleted.
-        (Some(theirs), true) => {
-            let reset =
-                || Write::Patch(format!("{API_SERVICES}/{API}"), json!({"spec": {"service": {"port": 443}}}));
-            let reset = (theirs["port"] == metrics::PORT).then(reset);
-            plan.push(then_record(Vec::from_iter(reset), "metrics-api", None));
-        }
-        _ => {}
     }
     plan
 }
@@ -96,15 +101,15 @@ fn storage_class() -> Value {
 /// Returns the writes that register the metrics API. Each API server calls its local kubed, so the API depends on no
 /// other machine and no Service. The APIService has no `caBundle`, because the call stays on loopback. A `caBundle`
 /// would also make the API server reject metrics-server's manifest, which users may apply.
-fn metrics_api() -> Vec<Write> {
+fn metrics_api(name: &str, version: &str) -> Vec<Write> {
     let service = json!({
         "metadata": {"name": METRICS_SERVICE},
         "spec": {"type": "ExternalName", "externalName": "127.0.0.1"},
     });
     let api = json!({
-        "metadata": {"name": API},
+        "metadata": {"name": name},
         "spec": {
-            "group": "metrics.k8s.io", "version": "v1beta1", "groupPriorityMinimum": 100, "versionPriority": 100,
+            "group": "metrics.k8s.io", "version": version, "groupPriorityMinimum": 100, "versionPriority": 100,
             "service": {"namespace": "kube-system", "name": METRICS_SERVICE, "port": metrics::PORT},
             "insecureSkipTLSVerify": true,
         },
@@ -118,10 +123,25 @@ mod tests {
     use crate::snapshot;
 
     fn planned(recorded: &[&str], backend: Option<Value>) -> Vec<Write> {
+        planned_for(36, recorded, backend)
+    }
+
+    fn planned_for(minor: u16, recorded: &[&str], backend: Option<Value>) -> Vec<Write> {
         let data: Value = recorded.iter().map(|key| (*key, "created")).collect();
         let record = snapshot(&[json!({"metadata": {"name": RECORD}, "data": data})]);
-        let api = backend.map(|backend| json!({"metadata": {"name": API}, "spec": {"service": backend}}));
-        plan(&record, &snapshot(api.as_slice()), &snapshot(&[]), Ipv4Addr::new(10, 96, 0, 10))
+        let name = "v1beta1.metrics.k8s.io";
+        let api = backend.map(|backend| json!({"metadata": {"name": name}, "spec": {"service": backend}}));
+        let settings = Settings::new("k", kube_core::Version { minor, patch: 0 });
+        plan(&record, &snapshot(api.as_slice()), &snapshot(&[]), &settings)
+    }
+
+    #[test]
+    fn an_upgrade_to_1_37_adds_v1_of_the_metrics() {
+        let plan = planned_for(37, &["kube-dns", "storage-class", "metrics-api"], None);
+        let [Write::Sequence(writes)] = &plan[..] else { panic!("{plan:?}") };
+        let [_, Write::Create(_, api), Write::Patch(_, record)] = &writes[..] else { panic!("{plan:?}") };
+        assert_eq!(api["metadata"]["name"], "v1.metrics.k8s.io");
+        assert_eq!(*record, json!({"data": {"metrics-api-v1": "created"}}));
     }
 
     #[test]

@@ -12,7 +12,6 @@ mod metrics;
 mod volumes;
 mod writes;
 
-use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -56,17 +55,17 @@ pub fn run_manager(
     settings: &Settings,
     files: Files,
 ) -> BoxFuture<'static, ()> {
-    let dns_address = settings.dns_address();
+    let settings = settings.clone();
     Box::pin(async move {
         let metrics = metrics::serve(client.clone(), caches.nodes.clone(), files);
-        tokio::join!(access::grant(&client), metrics, control(&client, caches, dns_address));
+        tokio::join!(access::grant(&client), metrics, control(&client, caches, &settings));
     })
 }
 
-async fn control(client: &Client, caches: Caches, dns_address: Ipv4Addr) {
+async fn control(client: &Client, caches: Caches, settings: &Settings) {
     let Caches { mut nodes, mut services, endpoint_slices: mut slices } = caches;
     let (mut record, first) = client.cache::<Untyped>(&defaults::record_watch());
-    let (mut api, second) = client.cache::<Untyped>(&defaults::api_watch());
+    let (mut api, second) = client.cache::<Untyped>(defaults::API_SERVICES);
     let (mut classes, third) = client.cache::<Untyped>(volumes::CLASSES);
     let (mut claims, fourth) = client.cache::<PersistentVolumeClaim>(PersistentVolumeClaim::PATH);
     let (mut volumes, fifth) = client.cache::<PersistentVolume>(PersistentVolume::PATH);
@@ -84,7 +83,7 @@ async fn control(client: &Client, caches: Caches, dns_address: Ipv4Addr) {
                 let claims = claims.borrow_and_update();
                 let volumes = volumes.borrow_and_update();
                 if nodes.is_synced() && services.is_synced() && slices.is_synced() && record.is_synced() {
-                    plan.extend(defaults::plan(&record, &api, &services, dns_address));
+                    plan.extend(defaults::plan(&record, &api, &services, settings));
                     plan.extend(dns_endpoints::plan(&nodes, &services, &slices));
                     if defaults::has_load_balancer(&record) {
                         plan.extend(balancer::plan(&nodes, &services, &slices));

@@ -5,6 +5,7 @@
 
 pub mod annotations;
 pub mod layout;
+mod minors;
 pub mod node;
 pub mod pass;
 mod range;

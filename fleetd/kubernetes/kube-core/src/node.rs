@@ -49,7 +49,10 @@ impl Node {
             return Err(format!("the cluster certificate of machine {id} is not for `{name}` at {address}"));
         }
         match [settings.pod_range, settings.service_range].into_iter().find(|it| it.contains(*address)) {
-            Some(range) => Err(format!("the address {address} of `{name}` is in Kubernetes' range {range}")),
+            Some(range) => Err(format!(
+                "the address {address} of `{name}` is in Kubernetes' range {range}: give the machine another address, \
+                 or create the cluster with `--pod-range` and `--service-range`"
+            )),
             None => Ok(()),
         }
     }

@@ -22,6 +22,12 @@ impl Range {
         address.to_bits() & self.mask() == self.address.to_bits()
     }
 
+    /// Whether the two ranges have an address in common.
+    #[must_use]
+    pub fn overlaps(self, other: Self) -> bool {
+        self.contains(other.address) || other.contains(self.address)
+    }
+
     pub(crate) fn nth(self, index: u32) -> Ipv4Addr {
         Ipv4Addr::from_bits(self.address.to_bits() | index)
     }

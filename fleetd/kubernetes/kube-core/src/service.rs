@@ -16,7 +16,7 @@ pub const CRI_SOCKET: &str = "/run/docker/cri.sock";
 /// certificate would not work, because it has no access to `/registry/`.
 const KV_IDENTITY: &str = "/var/lib/fleet/tls/identity.pem";
 
-/// The flags of a program on `node`.
+/// The flags of a program on `node`, for the version in `settings`.
 #[must_use]
 pub fn flags(program: Program, settings: &Settings, node: &Node) -> Vec<String> {
     // Long enough for a busy machine, and for the forwarder to find another API server.
@@ -81,7 +81,9 @@ fn flags_with_lease(
         ),
     };
     let further = settings.flags.get(own).into_iter().flatten().cloned();
-    text.split_whitespace().map(str::to_owned).chain(further).collect()
+    let is_removed =
+        |flag: &str| program == Program::Kubelet && settings.version.has_removed_kubelet_flag(flag);
+    text.split_whitespace().filter(|flag| !is_removed(flag)).map(str::to_owned).chain(further).collect()
 }
 
 /// Renders `kubelet.json`. Pods that use the node's name servers get them from `resolv_conf`.
@@ -215,5 +217,17 @@ mod tests {
         let text = unit(Program::Kubelet, &flags(Program::Kubelet, &settings, &node));
         assert!(text.contains("available<5%% \\\n    \"--a=\\\"$$b c\\\"\"\nRestart="), "{text}");
         assert!(!flags(Program::Scheduler, &settings, &node).concat().contains("eviction"));
+    }
+
+    #[test]
+    fn kubelet_gets_only_the_flags_that_its_version_takes() {
+        let node = Node { name: "a".into(), address: [192, 0, 2, 1].into() };
+        for (minor, has_flag) in [(36, true), (37, false)] {
+            let settings = Settings::new("k", Version { minor, patch: 0 });
+            assert_eq!(
+                flags(Program::Kubelet, &settings, &node).concat().contains("--containerd="),
+                has_flag
+            );
+        }
     }
 }

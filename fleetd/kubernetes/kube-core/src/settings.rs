@@ -9,9 +9,9 @@ use crate::layout::Program;
 use crate::{Range, Version};
 
 /// The format version of [`Settings`] and of kubed's directory. Data with a higher version is rejected.
-pub const FORMAT: u32 = 2;
-/// The format of settings without encryption, which all releases can read.
-const PLAIN_FORMAT: u32 = 1;
+pub const FORMAT: u32 = 3;
+/// The oldest format of settings with encryption.
+const ENCRYPTED_FORMAT: u32 = 2;
 
 /// The settings of a cluster's Kubernetes. They hold no secret.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -25,7 +25,7 @@ pub struct Settings {
     pub serial: u64,
     /// The cluster's name.
     pub cluster: String,
-    /// The version that all programs are to run.
+    /// The version that all programs are to run. See [`Self::set_version`].
     pub version: Version,
     /// The address range of pods, from which each node gets a /24.
     pub pod_range: Range,
@@ -67,7 +67,7 @@ impl Settings {
     #[must_use]
     pub fn new(cluster: &str, version: Version) -> Self {
         Self {
-            format: PLAIN_FORMAT,
+            format: version.format(),
             serial: 0,
             cluster: cluster.to_owned(),
             version,
@@ -92,7 +92,19 @@ impl Settings {
     /// without encryption support reject the settings.
     pub fn set_encrypted(&mut self, encrypted: bool) {
         self.encrypted = encrypted;
-        self.format = if encrypted { FORMAT } else { PLAIN_FORMAT };
+        self.update_format();
+    }
+
+    /// Changes the version of Kubernetes. A version that needs other flags also raises the format version, so that
+    /// releases that would pass the old flags reject the settings, and keep running the previous version.
+    pub fn set_version(&mut self, version: Version) {
+        self.version = version;
+        self.update_format();
+    }
+
+    fn update_format(&mut self) {
+        let of_version = self.version.format();
+        self.format = if self.encrypted { of_version.max(ENCRYPTED_FORMAT) } else { of_version };
     }
 
     /// The address of the Service `kubernetes`.
@@ -132,7 +144,7 @@ impl Settings {
         if !(12..=27).contains(&services.prefix) {
             return Err(format!("the Service range {services} must be between /12 and /27"));
         }
-        if pods.contains(services.address) || services.contains(pods.address) {
+        if pods.overlaps(services) {
             return Err(format!("the pod range {pods} overlaps the Service range {services}"));
         }
         if self.certificate_seconds.is_some_and(|seconds| seconds < 60) {
@@ -158,6 +170,14 @@ impl Settings {
                     flag.escape_debug()
                 ));
             }
+        }
+        let mut of_kubelet = self.flags.get(Program::Kubelet.name()).into_iter().flatten();
+        if let Some(flag) = of_kubelet.find(|flag| self.version.has_removed_kubelet_flag(flag)) {
+            return Err(format!(
+                "kubelet {} no longer takes `{flag}`: name its other flags with `--kubernetes-flag`, or clear them \
+                 with `--kubernetes-flag kubelet=`",
+                self.version
+            ));
         }
         Ok(())
     }
@@ -229,5 +249,18 @@ mod tests {
             assert!(Settings { flags, ..good.clone() }.check().is_err(), "{program} {flag}");
         }
         assert!("10.1.0.1/16".parse::<Range>().is_err());
+    }
+
+    #[test]
+    fn the_format_is_the_oldest_whose_releases_can_run_the_settings() {
+        let mut settings = Settings::new("k", Version { minor: 36, patch: 0 });
+        settings.flags.insert("kubelet".into(), vec!["--containerd-namespace=x".into()]);
+        assert_eq!((settings.format, settings.check()), (1, Ok(())));
+        settings.set_encrypted(true);
+        assert_eq!(settings.format, 2);
+        settings.set_version(Version { minor: 37, patch: 0 });
+        settings.set_encrypted(false);
+        assert_eq!(settings.format, 3);
+        assert!(settings.check().expect_err("a removed flag").contains("no longer takes"));
     }
 }

@@ -19,6 +19,9 @@ pub struct Status {
     pub manager: bool,
     /// Whether the machine's release and kernel can encrypt the pod network.
     pub can_encrypt: bool,
+    /// The default version of Kubernetes in the machine's release. Releases up to 0.5.0 do not report it, and refuse
+    /// Kubernetes 1.36 and later.
+    pub default_version: Option<Version>,
     /// The Kubernetes version in the machine's settings.
     pub version: Option<Version>,
     /// The version that the API server was started with.

@@ -4,6 +4,8 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
+use crate::minors::{MINORS, pinned_release};
+
 /// A release of Kubernetes 1. It is written `v1.34.3`, and read with or without the `v`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
@@ -15,19 +17,22 @@ pub struct Version {
 }
 
 impl Version {
-    /// The version that this release is tested with.
-    pub const DEFAULT: Self = Self { minor: 34, patch: 3 };
+    /// The version of a new cluster, which is the newest one that this release is tested with.
+    pub const DEFAULT: Self = Self { minor: 36, patch: 2 };
 
-    /// Accepts three minor versions of Kubernetes: the default, the version before it and the version after it.
+    /// Accepts every version that rmachine has ever accepted, and all newer ones. See also [`Self::warning`].
     ///
     /// # Errors
-    /// The minor version is not one of those three.
+    /// The version is older than those.
     pub fn check_supported(self) -> Result<(), String> {
-        let default = Self::DEFAULT.minor;
-        if self.minor.abs_diff(default) <= 1 {
+        let oldest = MINORS[0].number;
+        if self.minor >= oldest {
             return Ok(());
         }
-        Err(format!("Kubernetes {self} is not supported: use v1.{} to v1.{}", default - 1, default + 1))
+        Err(format!(
+            "Kubernetes {self} is not supported: use v1.{oldest} or later, such as {}",
+            Self::DEFAULT
+        ))
     }
 
     /// Checks that a cluster may change from this version to `next`, which may be any patch release of the same or the
@@ -38,10 +43,13 @@ impl Version {
     pub fn check_change_to(self, next: Self) -> Result<(), String> {
         match next.minor.checked_sub(self.minor) {
             Some(0 | 1) => Ok(()),
-            Some(_) => Err(format!(
-                "Kubernetes is upgraded one minor version at a time: go from {self} to v1.{} before {next}",
-                self.minor + 1
-            )),
+            Some(_) => {
+                let minor = self.minor + 1;
+                let step = pinned_release(minor).map_or_else(|| format!("v1.{minor}"), String::from);
+                Err(format!(
+                    "Kubernetes is upgraded one minor version at a time: go from {self} to {step} before {next}"
+                ))
+            }
             None => Err(format!("Kubernetes cannot go back from {self} to the earlier minor version {next}")),
         }
     }

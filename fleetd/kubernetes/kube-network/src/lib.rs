@@ -65,9 +65,7 @@ pub struct Settings {
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
-    #[error(
-        "the node's address {address} is in Kubernetes' range {range}; choose other ranges for the cluster"
-    )]
+    #[error("the node's address {address} is in Kubernetes' range {range}; give the machine another address")]
     Overlap { address: Ipv4Addr, range: Subnet },
     #[error("could not find the node's interface")]
     Interface(#[source] NetError),

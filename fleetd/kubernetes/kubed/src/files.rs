@@ -6,9 +6,9 @@ use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::Path;
 
 use anyhow::{Context as _, Result, anyhow};
+use kube_core::Secrets;
 use kube_core::layout::{DIRECTORY, private};
 use kube_core::state::{Cluster, Running};
-use kube_core::{Secrets, Version};
 
 /// The directory for state that lasts until the next boot.
 pub(crate) const RUN: &str = "/run/kubed";
@@ -23,10 +23,7 @@ pub(crate) fn load_cluster() -> Result<Option<Cluster>> {
 
 pub(crate) fn parse_cluster(json: &[u8]) -> Result<Cluster> {
     let cluster: Cluster = serde_json::from_slice(json)?;
-    // A version that a later release no longer supports must keep running until it is upgraded.
-    let mut settings = cluster.settings.clone();
-    settings.version = Version::DEFAULT;
-    settings.check().map_err(|reason| anyhow!(reason))?;
+    cluster.settings.check().map_err(|reason| anyhow!(reason))?;
     Ok(cluster)
 }
 

@@ -5,6 +5,7 @@
 //! upgrades them in order (`daemon`). Nodes coordinate through kv (`store`), and fetch secret or large data from a
 //! manager's kubed (`peer`). The decisions are made in `kube-core`.
 
+mod cadvisor;
 mod certificates;
 mod claims;
 mod daemon;
@@ -52,6 +53,8 @@ enum Command {
     Rotate,
     #[command(hide = true)]
     WithTimerSlack { program: OsString, arguments: Vec<OsString> },
+    #[command(hide = true)]
+    WithContainerdLink { program: OsString, arguments: Vec<OsString> },
 }
 
 /// The definition of the command line, for help, man pages and completions.
@@ -91,6 +94,7 @@ fn start(command: Command) -> anyhow::Result<()> {
         Command::Remove => Box::pin(install::remove()),
         Command::Rotate => Box::pin(rotate::rotate()),
         Command::WithTimerSlack { program, arguments } => return emulation::exec(&program, &arguments),
+        Command::WithContainerdLink { program, arguments } => return cadvisor::exec(&program, &arguments),
     };
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
     let outcome = runtime.block_on(work);

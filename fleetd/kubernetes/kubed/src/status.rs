@@ -55,6 +55,7 @@ fn path() -> String {
 pub(crate) async fn print() -> Result<()> {
     let mut status = Status::default();
     status.can_encrypt = swarm_agent::has_wireguard();
+    status.default_version = Some(kube_core::Version::DEFAULT);
     status.installed = Path::new(&crate::install::unit_path()).exists();
     if !status.installed {
         status.problems.push(problem("kubed", "Kubernetes is not installed on this machine", false));

@@ -16,7 +16,7 @@ use swarm_node::hosted::keys::Keys;
 
 use crate::files::{self, RUN};
 use crate::member::Member;
-use crate::{certificates, emulation, programs};
+use crate::{cadvisor, certificates, emulation, programs};
 
 const TIMEOUT: Duration = Duration::from_secs(100);
 /// The file in which systemd-resolved lists the real name servers. The address of its local stub resolver is of no use
@@ -43,7 +43,10 @@ impl Unit {
         cluster: &Cluster,
         member: &Member,
     ) -> Result<Self> {
-        let settings = &cluster.settings;
+        // During an upgrade, a program may have to start with the previous version, and needs that version's flags.
+        let mut settings = cluster.settings.clone();
+        settings.set_version(version);
+        let settings = &settings;
         let (mut flags, further_lines) = if emulation::is_emulated() {
             (service::emulated_flags(program, settings, &member.node), emulation::SERVICE)
         } else {
@@ -52,7 +55,12 @@ impl Unit {
         if program == Program::ControllerManager && cluster.trusted.is_some() {
             flags.push(format!("--cluster-signing-cert-file={}", private(certificates::SIGNER)));
         }
-        let command = [emulation::wrapper()?, programs::command(program, version)?, flags];
+        let command = [
+            emulation::wrapper()?,
+            cadvisor::wrapper(program, version)?,
+            programs::command(program, version)?,
+            flags,
+        ];
         let file = match program {
             Program::ApiServer => Some((private("kv-ca.crt"), kv_roots()?)),
             Program::Kubelet => {

@@ -1,7 +1,7 @@
 //! Downloads Kubernetes' server archive, checks it, and unpacks the programs into the storage path's cache.
 //!
 //! The programs are not downloaded separately, because Kubernetes' release notes list a hash only for the archive, and
-//! the total size is about the same. The default version's archive must match the hash in the release notes, whichever
+//! the total size is about the same. The archive of a pinned release must match the hash in the release notes, whichever
 //! server it comes from. Other versions must match the hash that their server publishes.
 
 use std::fs::{self, File};
@@ -22,19 +22,6 @@ use sha2::Sha512;
 use crate::{Result, block_on, could_not};
 
 const SERVER: &str = "https://dl.k8s.io";
-/// The SHA-512 of each pinned archive, from `CHANGELOG/CHANGELOG-1.34.md` of kubernetes/kubernetes.
-const PINNED: [(Version, Arch, &str); 2] = [
-    (
-        Version { minor: 34, patch: 3 },
-        Arch::Amd64,
-        "6dacc62cf3def4873c680bd308fa88eb0ee857e4ca4e19723921172f7e6d4f7f774ea7742d59fa051807856896affb4fe86e55fc2612e2c3f729e5e10cde3200",
-    ),
-    (
-        Version { minor: 34, patch: 3 },
-        Arch::Arm64,
-        "788e89509219b22e08ec436bc4ba39ccf47237b78253bdb26b1d2287c22d2edabacb8f2102d657fd259e3c7d2d2b671ba33ca60383beabd480873bcc30773d7b",
-    ),
-];
 /// The maximum size of the archive, and of each program in it.
 const MAX_SIZE: u64 = 2 << 30;
 /// How long to wait for another command's download.
@@ -138,8 +125,8 @@ fn wrong_hash(url: &str, whose: &str) -> DriverError {
 }
 
 fn check_pinned(archive: &Path, url: &str, version: Version, arch: Arch) -> Result<()> {
-    match PINNED.iter().find(|pinned| (pinned.0, pinned.1) == (version, arch)) {
-        Some((.., pinned)) if *pinned != super::hash::<Sha512>(archive)? => {
+    match version.pinned_sha512(arch.name()) {
+        Some(pinned) if pinned != super::hash::<Sha512>(archive)? => {
             Err(wrong_hash(url, "Kubernetes' release notes name"))
         }
         _ => Ok(()),
@@ -177,8 +164,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_default_version_is_pinned() {
-        assert!(PINNED.iter().all(|(version, _, hash)| *version == Version::DEFAULT && hash.len() == 128));
+    fn the_default_version_is_pinned_for_every_architecture() {
+        assert!(Arch::ALL.iter().all(|arch| Version::DEFAULT.pinned_sha512(arch.name()).is_some()));
     }
 
     #[test]

@@ -63,9 +63,9 @@ impl Request {
     pub fn settings(&self, cluster: &str, current: Option<&Settings>) -> Result<Settings> {
         let mut settings = current.cloned().unwrap_or_else(|| Settings::new(cluster, Version::DEFAULT));
         settings.network = self.network.unwrap_or(settings.network);
-        settings.version = self.version.unwrap_or(settings.version);
+        settings.set_version(self.version.unwrap_or(settings.version));
         if let Some(directory) = &self.directory {
-            settings.version = version_in(directory, self.version)?;
+            settings.set_version(version_in(directory, self.version)?);
         }
         let mut flags: BTreeMap<String, Vec<String>> = BTreeMap::new();
         for text in &self.flags {

@@ -14,7 +14,8 @@ use tokio::task::JoinSet;
 use super::usage::Usage;
 use crate::Files;
 
-const VERSION: &str = "metrics.k8s.io/v1beta1";
+/// The versions of the API, which have the same content.
+const VERSIONS: [&str; 2] = ["metrics.k8s.io/v1beta1", "metrics.k8s.io/v1"];
 const KUBELET_PORT: u16 = 10250;
 const KUBELET_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a kubelet's summary is reused. kubelet measures every ten seconds.
@@ -44,21 +45,20 @@ impl Api {
 
     /// Handles a request, and returns the HTTP status and the body.
     pub(super) async fn answer(&self, method: &str, path: &str, query: &str) -> (u16, Value) {
-        let rest = path.strip_prefix("/apis/").and_then(|rest| rest.strip_prefix(VERSION));
         if method != "GET" || query.split('&').any(|pair| ["watch=true", "watch=1"].contains(&pair)) {
             return status(405, "MethodNotAllowed", "metrics can only be read and listed");
         }
-        if let Some("" | "/") = rest {
-            return (200, resources());
+        let not_found = || status(404, "NotFound", "the server could not find the requested resource");
+        let Some((version, rest)) = split_version(path) else { return not_found() };
+        if matches!(rest, "" | "/") {
+            return (200, resources(version));
         }
-        let Some(selection) = rest.and_then(|rest| select(rest, query)) else {
-            return status(404, "NotFound", "the server could not find the requested resource");
-        };
+        let Some(selection) = select(rest, query) else { return not_found() };
         let kind = if selection.is_pods { "PodMetrics" } else { "NodeMetrics" };
-        match (self.measure(&selection, kind).await, selection.name) {
+        match (self.measure(&selection, version, kind).await, selection.name) {
             (Ok(items), None) => (
                 200,
-                json!({"apiVersion": VERSION, "kind": format!("{kind}List"), "metadata": {}, "items": items}),
+                json!({"apiVersion": version, "kind": format!("{kind}List"), "metadata": {}, "items": items}),
             ),
             (Ok(mut items), Some(name)) => match items.pop() {
                 Some(item) => (200, item),
@@ -70,7 +70,12 @@ impl Api {
     }
 
     /// Returns the metrics of the selected objects, omitting objects that have not been measured.
-    async fn measure(&self, selection: &Selection<'_>, kind: &str) -> Result<Vec<Value>, Error> {
+    async fn measure(
+        &self,
+        selection: &Selection<'_>,
+        version: &str,
+        kind: &str,
+    ) -> Result<Vec<Value>, Error> {
         let objects: Vec<(String, Metadata)> = if selection.is_pods {
             let pods = self.client.list::<Pod>(&selection.path).await?.into_iter();
             pods.filter(|pod| pod.status.phase == "Running")
@@ -87,7 +92,7 @@ impl Api {
             // Only the node that runs a pod is trusted to report the pod's usage.
             let (_, usage) = usage.get(node)?;
             let mut item = if selection.is_pods { usage.pod(metadata) } else { usage.node() }?.clone();
-            item["apiVersion"] = VERSION.into();
+            item["apiVersion"] = version.into();
             item["kind"] = kind.into();
             item["metadata"] = json!({
                 "name": metadata.name, "namespace": metadata.namespace, "labels": metadata.labels,
@@ -130,6 +135,14 @@ async fn summary(kubelet: &str, files: &Files) -> Result<Value, String> {
         .map_err(|error| error_causes::with_causes(&error))
 }
 
+/// Splits a request's path into the API's version and the rest.
+fn split_version(path: &str) -> Option<(&'static str, &str)> {
+    VERSIONS.into_iter().find_map(|version| {
+        let rest = path.strip_prefix("/apis/")?.strip_prefix(version)?;
+        (rest.is_empty() || rest.starts_with('/')).then_some((version, rest))
+    })
+}
+
 /// Parses what a request selects. Only plain names and selectors are accepted, because the path is forwarded with an
 /// administrator's rights.
 fn select<'r>(path: &'r str, query: &str) -> Option<Selection<'r>> {
@@ -156,11 +169,11 @@ fn select<'r>(path: &'r str, query: &str) -> Option<Selection<'r>> {
     })
 }
 
-fn resources() -> Value {
+fn resources(version: &str) -> Value {
     let resources = [("nodes", "NodeMetrics", false), ("pods", "PodMetrics", true)].map(|(name, kind, namespaced)| {
         json!({"name": name, "singularName": "", "kind": kind, "namespaced": namespaced, "verbs": ["get", "list"]})
     });
-    json!({"apiVersion": "v1", "kind": "APIResourceList", "groupVersion": VERSION, "resources": resources})
+    json!({"apiVersion": "v1", "kind": "APIResourceList", "groupVersion": version, "resources": resources})
 }
 
 fn status(code: u16, reason: &str, message: &str) -> (u16, Value) {
@@ -191,5 +204,14 @@ mod tests {
         {
             assert_eq!(path(other, ""), None, "{other}");
         }
+    }
+
+    #[test]
+    fn every_registered_version_is_served() {
+        for version in (kube_core::Version { minor: u16::MAX, patch: 0 }).metrics_apis() {
+            let version = format!("metrics.k8s.io/{version}");
+            assert_eq!(split_version(&format!("/apis/{version}/nodes")), Some((version.as_str(), "/nodes")));
+        }
+        assert_eq!(split_version("/apis/metrics.k8s.io/v1alpha1/nodes"), None);
     }
 }

@@ -1,4 +1,4 @@
-//! The API `metrics.k8s.io/v1beta1`, for `kubectl top` and the HorizontalPodAutoscaler.
+//! The API `metrics.k8s.io`, for `kubectl top` and the HorizontalPodAutoscaler.
 //!
 //! The API server authenticates and authorizes each request, and then passes it to this server on loopback. No other
 //! client is accepted: the API server is recognised by its front-proxy certificate. Kubelets are queried only when

@@ -48,6 +48,8 @@ struct Daemon {
     floating: Vec<String>,
     /// The generation of the keys with which the daemon's tasks were started.
     generation: String,
+    /// The versions of the metrics API that the daemon's tasks register.
+    metrics_apis: Vec<&'static str>,
     notes: Notes,
 }
 
@@ -116,6 +118,7 @@ impl Daemon {
             is_bound: false,
             floating: certificates::server_names(),
             generation: String::new(),
+            metrics_apis: Vec::new(),
             notes,
         })
     }
@@ -141,6 +144,14 @@ impl Daemon {
         self.notes.is_manager = self.member.is_manager;
         if !self.tasks.is_empty() && self.generation != certificates::generation()? {
             return Ok(Outcome::Exit("Kubernetes' keys have changed"));
+        }
+        let wanted = pass.node().cluster.as_ref().map(|cluster| cluster.settings.version.metrics_apis());
+        let is_serving = self.member.is_manager && !self.tasks.is_empty();
+        if is_serving
+            && matches!(outcome, Outcome::Settled)
+            && wanted.is_some_and(|it| it != self.metrics_apis)
+        {
+            return Ok(Outcome::Exit("the new version of Kubernetes has other APIs for metrics"));
         }
         Ok(outcome)
     }

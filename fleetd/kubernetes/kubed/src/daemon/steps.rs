@@ -55,6 +55,7 @@ impl Daemon {
             }
             Step::StartTasks => {
                 self.generation = certificates::generation()?;
+                self.metrics_apis = settings()?.version.metrics_apis();
                 for task in tasks::start(member, settings()?, &self.forwarder, self.store.subscribe()).await?
                 {
                     self.tasks.spawn(task);
