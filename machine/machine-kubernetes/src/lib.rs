@@ -18,6 +18,7 @@ mod offer;
 pub mod ports;
 mod programs;
 mod progress;
+pub mod ranges;
 pub mod setup;
 
 use std::path::Path;
@@ -26,7 +27,7 @@ use std::time::Duration;
 pub use directory::{Directory, Record, next_secrets};
 pub use kube_core::layout::{API_PORT, IMAGE_FEATURE};
 pub use kube_core::rotation::Stage;
-pub use kube_core::{Installation, Network, Settings, Version};
+pub use kube_core::{Installation, Network, Range, Settings, Version};
 pub use kubed::Manager;
 use machine_core::driver::{Cancel, DriverError};
 pub use programs::{Programs, Request};

@@ -182,7 +182,7 @@ pub(crate) const EXAMPLES: &[(&str, &str)] = &[
     (
         "cluster kubernetes",
         "rmachine cluster kubernetes demo
-         rmachine cluster kubernetes demo --kubernetes-version 1.35.0",
+         rmachine cluster kubernetes demo --kubernetes-version 1.36.2",
     ),
     (
         "kubeconfig",

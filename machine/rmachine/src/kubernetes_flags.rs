@@ -1,4 +1,4 @@
-//! The `--kubernetes-…` flags and their environment variables, which `create` and `cluster kubernetes` share.
+//! The flags of Kubernetes and their environment variables, which `create` and `cluster kubernetes` share.
 
 use std::path::PathBuf;
 
@@ -6,7 +6,8 @@ use clap::Args;
 use machine_cluster::kubernetes::Request;
 use machine_control::context::variable;
 use machine_control::failure::Failure;
-use machine_kubernetes::{Network, Version};
+use machine_kubernetes::ranges::Ranges;
+use machine_kubernetes::{Network, Range, Version};
 
 const VERSION: &str = "RMACHINE_KUBERNETES_VERSION";
 const DIRECTORY: &str = "RMACHINE_KUBERNETES_DIR";
@@ -35,6 +36,12 @@ pub(crate) struct Flags {
     /// Additional flag for a Kubernetes component, such as kubelet=--v=2
     #[arg(long, value_name = "PROGRAM=FLAG")]
     kubernetes_flag: Vec<String>,
+    /// Addresses of pods; each node gets a /24 [default: 10.244.0.0/16, if free]
+    #[arg(long, value_name = "CIDR")]
+    pod_range: Option<Range>,
+    /// Addresses of Services [default: 10.96.0.0/16, if free]
+    #[arg(long, value_name = "CIDR")]
+    service_range: Option<Range>,
 }
 
 impl Flags {
@@ -44,6 +51,8 @@ impl Flags {
             && self.kubernetes_network.is_none()
             && self.kubernetes_encryption.is_none()
             && self.kubernetes_flag.is_empty()
+            && self.pod_range.is_none()
+            && self.service_range.is_none()
     }
 
     /// Builds the request from the flags and their environment variables. The variables apply only when Kubernetes is
@@ -65,6 +74,10 @@ impl Flags {
                 .map(|it| if it == "cni" { Network::Cni } else { Network::Builtin }),
             flags: self.kubernetes_flag.clone(),
         };
-        Ok(Request::new(software, self.kubernetes_encryption.as_ref().map(|it| it == "on")))
+        let mut ranges = Ranges::default();
+        ranges.pods = self.pod_range;
+        ranges.services = self.service_range;
+        Ok(Request::new(software, self.kubernetes_encryption.as_ref().map(|it| it == "on"))
+            .with_ranges(ranges))
     }
 }

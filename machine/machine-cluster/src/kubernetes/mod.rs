@@ -16,7 +16,8 @@ use machine_control::machine::Machine;
 use machine_control::progress::Printer;
 use machine_control::ssh;
 use machine_core::files;
-use machine_kubernetes::{Directory, Manager, Record};
+use machine_kubernetes::ranges::Ranges;
+use machine_kubernetes::{Directory, Manager, Record, Settings};
 use machine_types::MachineName;
 
 use crate::cluster;
@@ -27,12 +28,26 @@ pub struct Request {
     /// The part of the request that can be resolved without the machines.
     pub software: machine_kubernetes::Request,
     encryption: Option<bool>,
+    ranges: Ranges,
 }
 
 impl Request {
     /// Creates a request. If `encryption` is `None`, it is chosen by the machines' locations.
     pub fn new(software: machine_kubernetes::Request, encryption: Option<bool>) -> Self {
-        Self { software, encryption }
+        Self { software, encryption, ranges: Ranges::default() }
+    }
+
+    /// Adds the address ranges that the user has named.
+    #[must_use]
+    pub fn with_ranges(self, ranges: Ranges) -> Self {
+        Self { ranges, ..self }
+    }
+
+    /// Applies this request to a cluster's `current` settings, as far as that is possible without the machines.
+    pub fn settings(&self, cluster: &MachineName, current: Option<&Settings>) -> Result<Settings, Failure> {
+        let mut settings = self.software.settings(cluster.as_str(), current)?;
+        self.ranges.apply(&mut settings, current)?;
+        Ok(settings)
     }
 }
 

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use hostos_api::Arch;
 use machine_control::context::Context;
@@ -14,6 +14,7 @@ use machine_control::machine::{Machine, READY_LIMIT, locked};
 use machine_control::progress::{Printer, Silent};
 use machine_core::driver::{Forward, Protocol};
 use machine_core::files;
+use machine_kubernetes::ranges::Used;
 use machine_kubernetes::setup::{self, Survey};
 use machine_kubernetes::{
     API_PORT, IMAGE_FEATURE, Manager, Network, Programs, Settings, Version, encryption,
@@ -41,7 +42,7 @@ pub struct Plan {
 /// Validates a request against the current state of a cluster. The cluster need not exist yet.
 pub fn plan(context: &Context, name: &MachineName, request: &Request) -> Result<Plan, Failure> {
     let current = installed(context, name)?.map(|record| record.settings);
-    let mut settings = request.software.settings(name.as_str(), current.as_ref())?;
+    let mut settings = request.settings(name, current.as_ref())?;
     let routed =
         cluster::find(context, name)?.filter(|stored| crate::routing::Network::of(stored).is_reachable());
     if current.is_none() {
@@ -70,7 +71,42 @@ pub fn plan(context: &Context, name: &MachineName, request: &Request) -> Result<
     }
     let survey = setup::survey(&managers, settings.version, context.cancel())?;
     encryption::choose(&mut settings, request.encryption, current.is_none(), &survey.cannot_encrypt)?;
-    Ok(Plan { settings, managers, survey })
+    let mut plan = Plan { settings, managers, survey };
+    if current.is_none() {
+        choose_ranges(context, name, request, &mut plan)?;
+    }
+    Ok(plan)
+}
+
+/// Chooses the address ranges of a new Kubernetes by the networks of the machines that exist so far.
+fn choose_ranges(
+    context: &Context,
+    name: &MachineName,
+    request: &Request,
+    plan: &mut Plan,
+) -> Result<(), Failure> {
+    if plan.survey.is_installed {
+        // An interrupted installation continues with its ranges, to which the machines already have routes.
+        if let Some(record) = directory(context, name).record()? {
+            plan.settings.pod_range = request.ranges.pods.unwrap_or(record.settings.pod_range);
+            plan.settings.service_range = request.ranges.services.unwrap_or(record.settings.service_range);
+        }
+        return Ok(());
+    }
+    let members = cluster::find(context, name)?.map(|stored| stored.members).unwrap_or_default();
+    let mut used: Vec<Used> =
+        members.iter().map(|(name, it)| Used::address(name.as_str(), it.address)).collect();
+    for manager in &plan.managers {
+        used.extend(Used::routes(manager, context.cancel())?);
+    }
+    Ok(request.ranges.choose(&mut plan.settings, &used, members.len())?)
+}
+
+/// Warns if a version of Kubernetes is no longer supported, or has not been tested.
+fn warn_of_version(name: &MachineName, version: Version) {
+    if let Some(warning) = version.warning(name.as_str(), SystemTime::now()) {
+        eprintln!("warning: {warning}");
+    }
 }
 
 /// Returns the cluster address of a running machine that will become a Kubernetes node. kubelet needs an address that
@@ -150,6 +186,7 @@ pub fn install(
     } else {
         printer.step(&format!("Kubernetes {version} is ready"));
     }
+    warn_of_version(name, version);
     status::unencrypted(&stored, &plan.settings).iter().for_each(|warning| eprintln!("warning: {warning}"));
     failure::warn(kubectl::select(context, name));
     kubectl::report_missing(programs.iter().find(|it| it.kubectl().is_some()));
@@ -233,6 +270,7 @@ pub fn add_nodes(context: &Context, name: &MachineName, added: &[MachineName]) -
     }
     let managers = new.iter().map(manager).collect::<Result<Vec<_>, _>>()?;
     let version = record.settings.version;
+    warn_of_version(name, version);
     let lacking = setup::survey(&managers, version, context.cancel())?.lacking;
     let programs =
         fetch(context, &Request::default(), version, new_architectures(context, name, added, lacking)?)?;

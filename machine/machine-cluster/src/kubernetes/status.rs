@@ -3,7 +3,7 @@
 //! A user's workstation lacks Kubernetes' keys, and reaches the API through a manager's fleetd. The settings and the
 //! reports of kubed are read over ssh, so only administrators get them.
 
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use engine_node_api::encryption::is_public;
 use kube_client::Client;
@@ -12,7 +12,7 @@ use machine_control::failure::Failure;
 use machine_core::cluster::Cluster;
 use machine_core::published::Bindings;
 use machine_kubernetes::health::{self, Health};
-use machine_kubernetes::{Network, Settings, setup};
+use machine_kubernetes::{Network, Settings, Version, setup};
 use machine_types::{MachineName, State};
 use serde_json::{Value, json};
 
@@ -107,10 +107,14 @@ pub fn report(
         Some(settings) => json!(settings.version),
         None => json!(health.nodes.first().map(|node| &node.version)),
     };
+    let known = version.as_str().and_then(|text| text.parse::<Version>().ok());
+    health.notes.extend(known.and_then(|version| version.warning(name.as_str(), SystemTime::now())));
     Some(json!({
         "Version": version,
         "Network": settings.as_ref().map(|settings| settings.network),
         "Encrypted": settings.as_ref().map(Settings::is_encrypted),
+        "PodRange": settings.as_ref().map(|settings| settings.pod_range),
+        "ServiceRange": settings.as_ref().map(|settings| settings.service_range),
         "Nodes": nodes,
         "Notes": health.notes,
     }))

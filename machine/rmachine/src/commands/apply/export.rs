@@ -174,7 +174,7 @@ fn setting(key: &str, values: &[String], is_list: bool) -> String {
     format!("{key}: {}", if is_list { list(values) } else { scalar(&values[0]) })
 }
 
-fn kubernetes_lines(settings: &Settings) -> [String; 5] {
+fn kubernetes_lines(settings: &Settings) -> [String; 7] {
     let flags = settings
         .flags
         .iter()
@@ -185,6 +185,8 @@ fn kubernetes_lines(settings: &Settings) -> [String; 5] {
         format!("  network: {}", if settings.network == Network::Cni { "cni" } else { "builtin" }),
         format!("  encryption: {}", scalar(if settings.is_encrypted() { "on" } else { "off" })),
         format!("  flag: {}", list(flags)),
+        format!("  pod-range: {}", settings.pod_range),
+        format!("  service-range: {}", settings.service_range),
     ]
 }
 

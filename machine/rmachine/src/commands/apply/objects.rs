@@ -129,7 +129,7 @@ pub(super) fn cluster_command(
 fn desired_kubernetes(run: &Run<'_>, flags: &[Setting]) -> Result<Settings, Failure> {
     let request = arguments::<kubernetes_flags::Flags>(flags.iter().flat_map(Setting::words))?.request()?;
     let present = kubernetes::installed(run.context, run.cluster)?.map(|record| record.settings);
-    let mut settings = request.software.settings(run.cluster.as_str(), present.as_ref())?;
+    let mut settings = request.settings(run.cluster, present.as_ref())?;
     if let Some(encryption) = flags.iter().find(|setting| setting.flag == "kubernetes-encryption") {
         settings.set_encrypted(encryption.values == ["on"]);
     }

@@ -34,8 +34,10 @@ pub(super) fn request(
         if args.kubernetes_flags.is_empty() {
             return Ok(None);
         }
-        return Err(Failure::new("the flags `--kubernetes-…` have no effect without `--kubernetes`")
-            .code(Failure::MISUSED));
+        return Err(Failure::new(
+            "`--kubernetes-…`, `--pod-range` and `--service-range` have no effect without `--kubernetes`",
+        )
+        .code(Failure::MISUSED));
     };
     if kind.info().scope == Scope::Record {
         let driver = &args.driver;
