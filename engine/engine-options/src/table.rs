@@ -253,7 +253,12 @@ pub const OPTIONS: &[Opt] = &[
         'p',
     ),
     is(opt("raw-logs", "raw-logs", Bool, "Log without colours"), Idle("logs have no colours")),
-    opt("registry-mirror", "registry-mirrors", List, "Mirrors to try before Docker Hub, as https://mirror"),
+    opt(
+        "registry-mirror",
+        "registry-mirrors",
+        List,
+        "Mirrors to try first, as URL for Docker Hub or REGISTRY=URL",
+    ),
     is(
         opt("rootless", "rootless", Bool, "Run without root"),
         Only("false", "rootless mode is not served; run engined as root"),

@@ -65,7 +65,20 @@ pub(crate) fn check_domain(text: &str) -> Result<(), String> {
     if text == "." || fits { Ok(()) } else { Err(format!("{text} is not a valid domain")) }
 }
 
+/// Validates a mirror, which is `URL` for Docker Hub or `REGISTRY=URL`.
 pub(crate) fn check_mirror(text: &str) -> Result<(), String> {
+    let Some((registry, url)) = text.split_once('=').filter(|(registry, _)| !registry.contains('/')) else {
+        return check_mirror_url(text);
+    };
+    // Only such a name can be the registry in an image's reference.
+    let is_host = registry.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-.:[]".contains(&byte));
+    if !is_host || !(registry.contains(['.', ':']) || registry == "localhost") {
+        return Err(format!("invalid mirror: {registry:?} is not a registry such as quay.io"));
+    }
+    check_mirror_url(url)
+}
+
+fn check_mirror_url(text: &str) -> Result<(), String> {
     let (scheme, rest) = text.split_once("://").unwrap_or(("", text));
     if scheme != "http" && scheme != "https" {
         return Err(format!("invalid mirror: unsupported scheme {scheme:?} in {text:?}"));
@@ -260,6 +273,10 @@ mod tests {
             check_domain(domain).unwrap();
         }
         check_mirror("https://mirror.example:5000/path/").unwrap();
+        check_mirror("quay.io=https://mirror.example/v2/quay").unwrap();
+        for wrong in ["*=https://m", "quay=https://m", "=https://m", "quay.io=m", "quay.io=https://u:p@m"] {
+            check_mirror(wrong).unwrap_err();
+        }
         assert_eq!(registry_name("http://reg:5000"), "reg:5000");
         assert_eq!(parse_pool("base=10.10.0.0/16,size=24").unwrap().size, 24);
         assert_eq!(parse_ulimit("nofile=1024:-1").unwrap().hard, -1);

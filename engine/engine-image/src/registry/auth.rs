@@ -68,7 +68,7 @@ impl Auth {
     }
 
     /// Reads a mirror's credentials from `HOST/auth.json` in `certs.d`. They cannot come from the client, which sends
-    /// only Docker Hub's credentials with a pull.
+    /// only the upstream registry's credentials with a pull.
     pub(super) fn of_mirror(certificates: &Path, host: &str) -> Result<Self, ImageError> {
         let path = certificates.join(host).join("auth.json");
         let text = match text_input::read(&path) {

@@ -43,7 +43,7 @@ const LOOKUP: Duration = Duration::from_secs(10);
 /// How to reach registries.
 #[derive(Debug, Clone)]
 pub struct RegistryConfig {
-    /// The URLs of Docker Hub mirrors, which are tried in order before Docker Hub.
+    /// The mirrors, which are tried in order before their registry. See [`split_mirror`].
     pub mirrors: Vec<String>,
     /// The hosts (`name[:port]`) and networks (`10.0.0.0/8`) for which TLS may be missing or unverified. 127.0.0.0/8 is
     /// always included.
@@ -163,12 +163,11 @@ impl Registry {
 
     /// Returns the mirrors of a domain, in the order to try them.
     async fn mirrors(&self, domain: &str) -> Vec<Endpoint> {
-        if domain != HUB {
-            return Vec::new();
-        }
         let mut mirrors = Vec::new();
-        for url in &self.inner.config.mirrors {
-            mirrors.push(self.mirror(url).await);
+        for (registry, url) in self.inner.config.mirrors.iter().map(|text| split_mirror(text)) {
+            if registry.eq_ignore_ascii_case(domain) {
+                mirrors.push(self.mirror(url).await);
+            }
         }
         mirrors
     }
@@ -238,6 +237,16 @@ impl Registry {
     }
 }
 
+/// Splits a mirror's setting, `REGISTRY=URL`, into its two parts. A URL alone is a mirror of Docker Hub.
+#[must_use]
+pub fn split_mirror(text: &str) -> (&str, &str) {
+    match text.split_once('=').filter(|(registry, _)| !registry.contains('/')) {
+        Some(("index.docker.io" | HUB_HOST, url)) => (HUB, url),
+        Some(parts) => parts,
+        None => (HUB, text),
+    }
+}
+
 /// The host without its port.
 fn host_name(host: &str) -> &str {
     match host.strip_prefix('[') {
@@ -270,7 +279,7 @@ mod tests {
     #[tokio::test]
     async fn endpoints_follow_the_configuration() {
         let config = RegistryConfig {
-            mirrors: vec!["http://127.0.0.1:5000".into()],
+            mirrors: vec!["http://127.0.0.1:5000".into(), "11.1.2.4=http://127.0.0.1:5001/a=b".into()],
             insecure: vec!["10.0.0.0/8".into(), "reg.local:5000".into(), "fd00::/8".into()],
             ..RegistryConfig::default()
         };
@@ -283,6 +292,7 @@ mod tests {
         assert_eq!(urls("127.0.0.1:5000").await, ["https://127.0.0.1:5000", "http://127.0.0.1:5000"]);
         assert_eq!(urls("[fd00::1]:5000").await, ["https://[fd00::1]:5000", "http://[fd00::1]:5000"]);
         assert_eq!(urls("11.1.2.3").await, ["https://11.1.2.3"]);
+        assert_eq!(urls("11.1.2.4").await, ["http://127.0.0.1:5001/a=b", "https://11.1.2.4"]);
         // `registry.localhost` resolves to 127.0.0.1 without a name server.
         for insecure in ["10.1.2.3:80", "reg.local:5000", "[::1]:5000", "registry.localhost:5000"] {
             assert!(registry.is_insecure(insecure).await, "{insecure}");

@@ -102,9 +102,21 @@ impl Session {
     }
 
     /// Opens a session at a mirror, using the mirror's own credentials and never those of the upstream registry.
-    pub(super) async fn at_mirror(registry: &Registry, mirror: Endpoint, repository: &str) -> Result<Self> {
+    ///
+    /// What follows `/v2/` in the mirror's URL is a prefix of its repositories, so one server can mirror several
+    /// registries.
+    pub(super) async fn at_mirror(
+        registry: &Registry,
+        mut mirror: Endpoint,
+        repository: &str,
+    ) -> Result<Self> {
+        let mut repository = repository.to_owned();
+        if let Some((base, prefix)) = mirror.url.split_once("/v2/").filter(|(base, _)| !base.ends_with('/')) {
+            repository = format!("{prefix}/{repository}");
+            mirror.url = base.to_owned();
+        }
         let auth = Auth::of_mirror(&registry.inner.config.certificates, &mirror.host)?;
-        Ok(Self { is_mirror: true, ..Self::at(registry, mirror, repository, &auth, "pull").await? })
+        Ok(Self { is_mirror: true, ..Self::at(registry, mirror, &repository, &auth, "pull").await? })
     }
 
     /// Opens a session at an endpoint. Any status of `/v2/` is accepted: static registries lack the path, some

@@ -132,13 +132,22 @@ fn registry_config(d: &Daemon) -> Value {
             all_cidrs.push(loopback);
         }
     }
-    let mirrors: Vec<String> = live.mirrors.iter().map(|m| with_slash(m)).collect();
+    let all_mirrors = || live.mirrors.iter().map(|text| engine_image::registry::split_mirror(text));
+    let mirrors_of = |name: &str| -> Vec<String> {
+        all_mirrors().filter(|(registry, _)| *registry == name).map(|(_, url)| with_slash(url)).collect()
+    };
+    let mirrors = mirrors_of("docker.io");
     let mut index = serde_json::Map::new();
     let hub = json!({ "Name": "docker.io", "Mirrors": mirrors, "Secure": true, "Official": true });
     index.insert("docker.io".into(), hub);
     for host in hosts {
-        let entry = json!({ "Name": host, "Mirrors": [], "Secure": false, "Official": false });
+        let entry = json!({ "Name": host, "Mirrors": mirrors_of(host), "Secure": false, "Official": false });
         index.insert(host.clone(), entry);
+    }
+    for (host, _) in all_mirrors() {
+        let entry =
+            || json!({ "Name": host, "Mirrors": mirrors_of(host), "Secure": true, "Official": false });
+        index.entry(host).or_insert_with(entry);
     }
     json!({
         "AllowNondistributableArtifactsCIDRs": [],

@@ -107,7 +107,7 @@ fn mirrors_are_tried_first(program: &Path, flags: &[&str], settings: &str) {
     assert!(mirror.iter().any(|request| request.contains("/v2/library/hubonly/manifests/1")), "{mirror:?}");
     assert_eq!((blobs(&hub), blobs(&mirror)), (2, 0));
 
-    // Mirrors apply only to Docker Hub, not to an image of the same name in another registry.
+    // A mirror of Docker Hub does not apply to an image of the same name in another registry.
     world.engine.must("docker rmi both:1");
     let (hub, mirror) = world.pull("127.0.0.1:443/library/both:1");
     assert_eq!((blobs(&hub), mirror), (2, Vec::new()));
@@ -156,4 +156,20 @@ fn a_mirror_given_in_the_file_is_tried_before_the_hub() {
     let Some(program) = program() else { return };
     let settings = format!(r#"{{"registry-mirrors": ["http://127.0.0.1:{MIRROR}/"]}}"#);
     mirrors_are_tried_first(&program, &[], &settings);
+}
+
+#[test]
+fn another_registry_has_its_own_mirror_with_a_prefix() {
+    let Some(program) = program() else { return };
+    let url = format!("http://127.0.0.1:{MIRROR}/v2/library/copies/");
+    let world = World::new(&program, &["--registry-mirror", &format!("127.0.0.1:443={url}")], "{}");
+    let listed = r#"docker info -f '{{.RegistryConfig.Mirrors}} {{(index .RegistryConfig.IndexConfigs "127.0.0.1:443").Mirrors}}'"#;
+    assert_eq!(world.engine.must(listed), format!("[] [{url}]"));
+    world.publish("copies/library/app", &[MIRROR]);
+    world.publish("other", &[443]);
+
+    let (upstream, mirror) = world.pull("127.0.0.1:443/library/app:1");
+    assert_eq!((upstream, blobs(&mirror)), (Vec::new(), 2));
+    let (upstream, mirror) = world.pull("other:1");
+    assert_eq!((blobs(&upstream), mirror), (2, Vec::new()), "Docker Hub has no mirror");
 }

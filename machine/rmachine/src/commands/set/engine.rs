@@ -47,7 +47,7 @@ pub(super) struct EngineFlags {
     /// Remove an insecure registry
     #[arg(long, value_name = "HOST")]
     engine_insecure_registry_rm: Vec<String>,
-    /// Add a mirror of Docker Hub
+    /// Add a mirror of Docker Hub, or of another registry as REGISTRY=URL
     #[arg(long, value_name = "URL", value_delimiter = ',')]
     engine_registry_mirror: Vec<String>,
     /// Remove a mirror
