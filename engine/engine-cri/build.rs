@@ -7,6 +7,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     println!("cargo:rerun-if-changed=proto");
     let set =
         protox::compile(["proto/cri.proto", "proto/records.proto", "proto/containerd.proto"], ["proto"])?;
-    tonic_prost_build::Config::new().btree_map(["."]).compile_fds(set)?;
+    let mut config = tonic_prost_build::Config::new();
+    config.btree_map(["."]).extern_path(".cri.KeyValue", "crate::proto::KeyValue").compile_fds(set)?;
     Ok(())
 }

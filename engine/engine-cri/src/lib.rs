@@ -24,9 +24,12 @@ mod stats;
 mod status;
 mod streaming;
 mod translate;
+mod variable;
 
 /// The protobuf messages of CRI, which clients can use too, and of the engine's records.
 pub mod proto {
+    pub use crate::variable::KeyValue;
+
     include!(concat!(env!("OUT_DIR"), "/cri.rs"));
 }
 

@@ -5,19 +5,19 @@
 //! work in the meantime.
 
 use std::net::IpAddr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 
 use engine_grpc::Status;
 use engine_net::dual_stack::Netns;
-use engine_net::dual_stack::pods::{HostPort, Pod, PodNetwork};
+use engine_net::dual_stack::pods::{HostPort, PluginInputs, Pod, PodNetwork};
 use engine_types::error::chain;
 use engine_types::network::Protocol;
 use tokio::task::{JoinHandle, spawn_blocking};
 
 use crate::proto::{self, PortMapping};
 use crate::state::Sandbox;
-use crate::{Cri, Result, file_error, invalid};
+use crate::{Cri, Result, file_error, invalid, translate};
 
 /// The pod network, which is opened on first use.
 #[derive(Default)]
@@ -51,7 +51,7 @@ pub(crate) fn attach(
             return Ok(None);
         }
         let config = &sandbox.config;
-        let path = namespace_path(&cri, &sandbox);
+        let [path, _] = namespace_paths(&cri.daemon.config().exec_root, &sandbox.id);
         let names = config.metadata.clone().unwrap_or_default();
         let pod = Pod {
             id: &sandbox.id,
@@ -61,8 +61,14 @@ pub(crate) fn attach(
             annotations: &config.annotations,
             ports: &host_ports(&config.port_mappings)?,
         };
+        let dns = config.dns_config.clone().unwrap_or_default();
+        let mut inputs = PluginInputs::default();
+        inputs.dns_servers = dns.servers;
+        inputs.dns_searches = dns.searches;
+        inputs.dns_options = dns.options;
+        inputs.cgroup_path = translate::sandbox::cgroup_parent(config);
         let namespace = Netns::create(&path).map_err(|error| failed(&error))?;
-        let addresses = open(&cri)?.attach(&pod, &namespace).map_err(|error| failed(&error))?;
+        let addresses = open(&cri)?.attach_with(&pod, &inputs, &namespace).map_err(|error| failed(&error))?;
         Ok(Some((path, addresses.iter().map(IpAddr::to_string).collect())))
     })
 }
@@ -73,8 +79,8 @@ pub(crate) fn detach(cri: &Arc<Cri>, sandbox: &Arc<Sandbox>) -> JoinHandle<Resul
     let sandbox = sandbox.clone();
     spawn_blocking(move || {
         open(&cri)?.detach(&sandbox.id).map_err(|error| failed(&error))?;
-        let path = namespace_path(&cri, &sandbox);
-        Netns::remove(&path).map_err(|error| file_error("remove", &path, &error))
+        let remove = |path: &PathBuf| Netns::remove(path).map_err(|error| file_error("remove", path, &error));
+        namespace_paths(&cri.daemon.config().exec_root, &sandbox.id).iter().try_for_each(remove)
     })
 }
 
@@ -90,8 +96,17 @@ fn open(cri: &Cri) -> Result<Arc<PodNetwork>> {
     Ok(slot.insert(Arc::new(network)).clone())
 }
 
-fn namespace_path(cri: &Cri, sandbox: &Sandbox) -> PathBuf {
-    cri.daemon.config().exec_root.join("pod-netns").join(&sandbox.id)
+/// Returns where a sandbox's network namespace is pinned, and where releases up to 0.5.0 pinned it.
+///
+/// The host's own engine uses the directory of other runtimes, which the agents of Istio and Multus mount. An engine with
+/// another exec root keeps to that.
+fn namespace_paths(exec_root: &Path, id: &str) -> [PathBuf; 2] {
+    let private = exec_root.join("pod-netns").join(id);
+    if ["/var/run/docker", "/run/docker"].map(Path::new).contains(&exec_root) {
+        [format!("/var/run/netns/cni-{id}").into(), private]
+    } else {
+        [private.clone(), private]
+    }
 }
 
 /// Returns the host ports to publish. Skips mappings with host port 0, which kubelet sends for ports that are only
@@ -140,5 +155,12 @@ mod tests {
             HostPort { protocol: Protocol::Udp, host_ip: None, host_port: 5353, container_port: 53 };
         assert_eq!(host_ports(&[mapping(2, 0), mapping(1, 5353)]), Ok(vec![expected]));
         assert!(host_ports(&[mapping(2, 1)]).is_err() && host_ports(&[mapping(0, 65536)]).is_err());
+    }
+
+    #[test]
+    fn only_the_hosts_engine_pins_namespaces_outside_its_exec_root() {
+        let paths = |root: &str| namespace_paths(Path::new(root), "1").map(|it| it.display().to_string());
+        assert_eq!(paths("/var/run/docker/"), ["/var/run/netns/cni-1", "/var/run/docker/pod-netns/1"]);
+        assert_eq!(paths("/run/second")[0], "/run/second/pod-netns/1");
     }
 }

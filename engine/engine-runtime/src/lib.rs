@@ -44,7 +44,7 @@ pub use cgroup::{CgroupSet, Cgroups, EventFile};
 pub use container::Container;
 pub use engine_shim::pod::PodOptions;
 pub use engine_shim::rootpath::SafeRoot;
-pub use engine_shim::{caps, spec, wire::Exit, wire::Started};
+pub use engine_shim::{binary_text, caps, spec, wire::Exit, wire::Started};
 pub use engine_types::limits::{BlkioDevice, DeviceRule, Resources, Stats};
 pub use error::RuntimeError;
 pub use program::ShimProgram;

@@ -8,6 +8,7 @@
 //! The engine runs it from a sealed memory file, so that a container that gets
 //! hold of `/proc/PID/exe` has nothing to write to.
 
+pub mod binary_text;
 mod cgroup;
 mod child;
 mod connection;

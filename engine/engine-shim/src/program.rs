@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 use std::ffi::{CStr, CString};
 use std::os::fd::{AsFd, BorrowedFd};
+use std::os::unix::ffi::OsStrExt as _;
 use std::path::Path;
 
 use crate::caps;
@@ -192,12 +193,13 @@ impl Program {
         let env = environment(process, home);
         let search = env.iter().find_map(|entry| entry.strip_prefix("PATH=")).unwrap_or("");
         let path = look_up(name, search)?;
-        let strings = |list: &[String]| {
-            list.iter()
-                .map(|text| sys::c_string(text).during(|| "argument or environment".into()))
-                .collect::<Result<Vec<_>, _>>()
+        let string = |bytes: &[u8]| {
+            sys::c_string(std::ffi::OsStr::from_bytes(bytes)).during(|| "argument or environment".into())
         };
-        Ok(Self { path, args: strings(&process.args)?, env: strings(&env)? })
+        let args = process.args.iter().map(|text| string(text.as_bytes())).collect::<Result<_, _>>()?;
+        let env =
+            env.iter().map(|text| string(&crate::binary_text::decode(text))).collect::<Result<_, _>>()?;
+        Ok(Self { path, args, env })
     }
 
     /// Replaces this process with the program. Returns only on failure.

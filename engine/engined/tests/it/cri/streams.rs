@@ -85,6 +85,16 @@ impl Client {
 }
 
 #[test]
+fn a_variable_that_is_not_utf_8_reaches_the_program_and_its_commands() {
+    let Some(node) = Node::start(&[]) else { return };
+    let id = node.launch(&node.pod(|_| {}), SERVER, |config| {
+        config.envs = vec![KeyValue { key: "A".into(), value: "a\0\u{ff}\0\u{fe}b".into() }]
+    });
+    let answer = exec_sync(&node, &id, "echo A=$A; tr '\\0' '\\n' </proc/1/environ | grep ^A=", 30).unwrap();
+    assert_eq!(answer.stdout, b"A=a\xff\xfeb\n".repeat(2));
+}
+
+#[test]
 fn exec_sync_returns_limited_output_and_leaves_no_process_after_its_timeout() {
     let Some(node) = Node::start(&[]) else { return };
     let id = node.launch(&node.pod(|_| {}), SERVER, |config| {

@@ -2,9 +2,11 @@
 //! tests.
 
 use std::collections::BTreeMap;
-use std::net::{IpAddr, Ipv4Addr, TcpListener, UdpSocket};
+use std::io::{Read as _, Write as _};
+use std::net::{IpAddr, Ipv4Addr, TcpListener, TcpStream, UdpSocket};
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use engine_net::dual_stack::Netns;
 use engine_net::dual_stack::model::Protocol;
@@ -149,6 +151,34 @@ fn host_addresses_may_overlap_be_of_both_families_or_belong_to_another_node() {
     rig::run("ip", &["address", "add", "192.0.2.9/32", "dev", "up0"]);
     rig::request(WORLD, 82).unwrap();
     web.request(WORLD, 82).unwrap();
+}
+
+#[test]
+fn a_pods_annotations_limit_its_bandwidth_in_that_direction() {
+    const BYTES: usize = 100_000;
+    let Some(rig) = rig() else { return };
+    let network = open(&rig);
+    let attach = |id: &str, rate: &str| {
+        let annotations = [(format!("kubernetes.io/{id}-bandwidth"), rate.to_owned())].into();
+        let namespace = Netns::create(&rig.dir.path().join(format!("{id}{rate}"))).unwrap();
+        let pod = Pod { id, name: id, namespace: "default", uid: id, annotations: &annotations, ports: &[] };
+        network.attach(&pod, &namespace).map(|addresses| (namespace, addresses[0]))
+    };
+    assert!(message(attach("egress", "fast")).contains("kubernetes.io/egress-bandwidth is \"fast\""));
+    let [sender, receiver, free] = ["egress", "ingress", "other"].map(|id| attach(id, "2M").unwrap());
+    for ((from, _), (to, address)) in [(&sender, &free), (&free, &receiver)] {
+        let listener = to.run(|| TcpListener::bind((*address, 0))).unwrap();
+        let target = listener.local_addr().unwrap();
+        let mut stream = from.run(|| TcpStream::connect(target)).unwrap();
+        let began = Instant::now();
+        let writer = std::thread::spawn(move || stream.write_all(&vec![0; BYTES]));
+        let mut accepted = listener.accept().unwrap().0;
+        accepted.set_read_timeout(Some(Duration::from_secs(20))).unwrap();
+        accepted.read_exact(&mut vec![0; BYTES]).unwrap();
+        writer.join().unwrap().unwrap();
+        // The first 25,000 bytes pass at once, and the rest at 250,000 bytes per second.
+        assert!(began.elapsed() > Duration::from_millis(280), "{:?}", began.elapsed());
+    }
 }
 
 #[test]

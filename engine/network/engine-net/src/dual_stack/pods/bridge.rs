@@ -8,6 +8,7 @@ use std::process::{Command, Stdio};
 
 use engine_types::error::chain;
 
+use super::bandwidth::Bandwidth;
 use super::host_ports::HostPorts;
 use super::store::{Attachment, Node};
 use super::{BRIDGE, HostPort, PodError, nth};
@@ -100,6 +101,7 @@ pub(super) fn connect(
     network: &Network,
     id: &str,
     address: Ipv4Addr,
+    bandwidth: Bandwidth,
 ) -> Result<(), NetError> {
     let range = network.pool.as_ref().map(|pool| pool.subnet).unwrap_or_default();
     let endpoint = Endpoint {
@@ -111,7 +113,8 @@ pub(super) fn connect(
         interface: "eth0".into(),
         ..Endpoint::default()
     };
-    namespace.connect(&endpoint, network, DefaultRoutes { ipv4: true, ipv6: false })
+    namespace.connect(&endpoint, network, DefaultRoutes { ipv4: true, ipv6: false })?;
+    bandwidth.enforce(namespace, &endpoint.host_interface)
 }
 
 /// Deletes the conntrack entries of UDP flows to these host ports. If `gone` is given, deletes the flows that were

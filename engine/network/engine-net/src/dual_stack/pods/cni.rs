@@ -15,7 +15,8 @@ use rustix::fs::{MemfdFlags, memfd_create};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use super::{CniDirectories, Pod, PodError, store};
+use super::bandwidth::Bandwidth;
+use super::{CniDirectories, PluginInputs, Pod, PodError, store};
 use crate::dual_stack::Subnet;
 
 /// The timeout for one plugin. kubelet waits four minutes for a sandbox.
@@ -58,9 +59,16 @@ impl Network {
         Ok(Self { directory: directories.plugins.clone(), plugins })
     }
 
-    /// Prepares the invocation of the plugins for a pod. Each plugin receives the pod's port mappings, the address
-    /// ranges and the pod's annotations in its `runtimeConfig`, but only those that it lists in its `capabilities`.
-    pub(super) fn call(mut self, pod: &Pod<'_>, ranges: &[Subnet]) -> Call {
+    /// Prepares the invocation of the plugins for a pod. Each plugin receives those facts in its `runtimeConfig` that it
+    /// lists in its `capabilities`.
+    pub(super) fn call(
+        mut self,
+        pod: &Pod<'_>,
+        inputs: &PluginInputs,
+        bandwidth: Bandwidth,
+        ranges: &[Subnet],
+    ) -> Call {
+        let PluginInputs { dns_servers, dns_searches, dns_options, cgroup_path } = inputs;
         let ports = pod.ports.iter().map(|port| {
             json!({
                 "hostPort": port.host_port,
@@ -73,10 +81,13 @@ impl Network {
             ("portMappings", ports.collect()),
             ("ipRanges", ranges.iter().map(|range| json!([{ "subnet": range.to_string() }])).collect()),
             ("io.kubernetes.cri.pod-annotations", json!(pod.annotations)),
+            ("dns", json!({"servers": dns_servers, "searches": dns_searches, "options": dns_options})),
+            ("bandwidth", bandwidth.capability()),
+            ("cgroupPath", json!(cgroup_path)),
         ];
         for plugin in &mut self.plugins {
             for (name, value) in &offered {
-                if plugin["capabilities"][name] == true {
+                if plugin["capabilities"][name] == true && !value.is_null() {
                     plugin["runtimeConfig"][name] = value.clone();
                 }
             }
@@ -254,5 +265,28 @@ mod tests {
         assert_eq!(texts(current), ["10.0.0.2", "fd00::2"]);
         assert_eq!(texts(json!({"ip4": {"ip": "10.0.0.3/24"}})), ["10.0.0.3"]);
         assert!(texts(Value::Null).is_empty());
+    }
+
+    #[test]
+    fn a_plugin_gets_the_capabilities_that_it_declares() {
+        let annotations = [("kubernetes.io/egress-bandwidth".to_owned(), "8M".to_owned())].into();
+        let pod = Pod { id: "1", name: "a", namespace: "n", uid: "u", annotations: &annotations, ports: &[] };
+        let inputs = PluginInputs {
+            dns_servers: vec!["10.96.0.10".into()],
+            cgroup_path: Some("/kubepods/podu".into()),
+            ..PluginInputs::default()
+        };
+        let wanted = json!({"capabilities": {"dns": true, "bandwidth": true, "cgroupPath": true}});
+        let network = Network { directory: PathBuf::new(), plugins: vec![wanted, json!({"type": "plain"})] };
+        let call = network.call(&pod, &inputs, Bandwidth::of(&annotations).unwrap(), &[]);
+        let expected = json!({
+            "dns": {"servers": ["10.96.0.10"], "searches": [], "options": []},
+            "bandwidth": {"egressRate": 8_000_000, "egressBurst": 800_000},
+            "cgroupPath": "/kubepods/podu",
+        });
+        assert_eq!(
+            (&call.plugins[0]["runtimeConfig"], &call.plugins[1]),
+            (&expected, &json!({"type": "plain"}))
+        );
     }
 }

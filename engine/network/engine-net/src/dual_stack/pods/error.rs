@@ -41,6 +41,8 @@ pub enum PodError {
     },
     #[error("could not apply the pod's network policies: {0}")]
     Gate(String),
+    #[error("the annotation {annotation} is {value:?}; write bits per second from 1k to 1P, such as 10M")]
+    Bandwidth { annotation: &'static str, value: String },
     #[error("no CNI configuration in {0}; install a network plugin")]
     NoConfiguration(PathBuf),
     #[error("invalid CNI configuration {path}: {reason}")]

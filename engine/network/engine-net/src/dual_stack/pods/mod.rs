@@ -13,6 +13,7 @@
 //! attached pod can therefore be detached. All calls block. Callers must not attach and detach the same pod
 //! concurrently.
 
+mod bandwidth;
 mod bridge;
 mod cni;
 pub mod encryption;
@@ -31,6 +32,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::dual_stack::model::Protocol;
 use crate::dual_stack::{Netns, Subnet};
+use bandwidth::Bandwidth;
 use bridge::PodBridge;
 pub use error::PodError;
 use gate::Gate;
@@ -92,6 +94,20 @@ pub struct Pod<'a> {
     pub uid: &'a str,
     pub annotations: &'a BTreeMap<String, String>,
     pub ports: &'a [HostPort],
+}
+
+/// The facts about a pod that only CNI plugins use.
+#[derive(Debug, Clone, Default)]
+#[non_exhaustive]
+pub struct PluginInputs {
+    /// The name servers in the pod's resolv.conf.
+    pub dns_servers: Vec<String>,
+    /// The search domains in the pod's resolv.conf.
+    pub dns_searches: Vec<String>,
+    /// The options in the pod's resolv.conf.
+    pub dns_options: Vec<String>,
+    /// The pod's cgroup, relative to the root of the hierarchy.
+    pub cgroup_path: Option<String>,
 }
 
 /// A port of the node that leads to a pod.
@@ -173,7 +189,17 @@ impl PodNetwork {
     /// Creates `eth0` in a pod's pinned namespace, and returns the pod's addresses with the primary address first.
     /// After a failure, removing the namespace is enough to clean up.
     pub fn attach(&self, pod: &Pod<'_>, namespace: &Netns) -> Result<Vec<IpAddr>, PodError> {
-        let attached = self.connect(pod, namespace);
+        self.attach_with(pod, &PluginInputs::default(), namespace)
+    }
+
+    /// Attaches a pod like [`Self::attach`], and offers `inputs` to the CNI plugins.
+    pub fn attach_with(
+        &self,
+        pod: &Pod<'_>,
+        inputs: &PluginInputs,
+        namespace: &Netns,
+    ) -> Result<Vec<IpAddr>, PodError> {
+        let attached = self.connect(pod, inputs, namespace);
         if attached.is_err()
             && let Err(error) = self.detach(pod.id)
         {
@@ -182,12 +208,18 @@ impl PodNetwork {
         attached
     }
 
-    fn connect(&self, pod: &Pod<'_>, namespace: &Netns) -> Result<Vec<IpAddr>, PodError> {
+    fn connect(
+        &self,
+        pod: &Pod<'_>,
+        inputs: &PluginInputs,
+        namespace: &Netns,
+    ) -> Result<Vec<IpAddr>, PodError> {
+        let bandwidth = Bandwidth::of(pod.annotations)?;
         let mut attachment = Attachment { namespace: namespace.path().to_owned(), ..Attachment::default() };
         let mut state = self.refreshed()?;
         let State { node, attachments, bridge } = &mut *state;
         if let Some(directories) = node.cni() {
-            let mut call = cni::Network::load(directories)?.call(pod, &node.ranges);
+            let mut call = cni::Network::load(directories)?.call(pod, inputs, bandwidth, &node.ranges);
             drop(state);
             attachment.cni = Some(call.clone());
             self.record(pod.id, attachment.clone())?;
@@ -208,7 +240,7 @@ impl PodNetwork {
         }
         drop(state);
         self.gate.pass(pod, address)?;
-        bridge::connect(namespace, &network, pod.id, address)?;
+        bridge::connect(namespace, &network, pod.id, address, bandwidth)?;
         bridge::forget_flows(&ports, None);
         Ok(vec![address.into()])
     }
