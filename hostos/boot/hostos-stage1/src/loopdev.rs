@@ -1,4 +1,4 @@
-//! Binds a file to a loop device, read-only.
+//! Binds files to loop devices, for the root and for `losetup`.
 #![allow(unsafe_code, reason = "loop devices are set up by ioctl, which nix has no wrapper for")]
 
 use std::fs::{self, File, OpenOptions};
@@ -9,8 +9,12 @@ use std::path::{Path, PathBuf};
 const LOOP_CTL_GET_FREE: libc::Ioctl = 0x4C82;
 const LOOP_CONFIGURE: libc::Ioctl = 0x4C0A;
 const LOOP_CHANGE_FD: libc::Ioctl = 0x4C06;
+const LOOP_CLR_FD: libc::Ioctl = 0x4C01;
 const LO_FLAGS_READ_ONLY: u32 = 1;
 const LO_FLAGS_AUTOCLEAR: u32 = 4;
+const LO_FLAGS_PARTSCAN: u32 = 8;
+/// How often to try, if other processes keep taking the free device first.
+const ATTEMPTS: usize = 64;
 
 /// `struct loop_info64` of the kernel's <linux/loop.h>.
 #[repr(C)]
@@ -56,22 +60,62 @@ pub fn attach_read_only(file: &Path) -> io::Result<LoopDevice> {
 /// size of 0 extends the range to the end.
 pub(crate) fn attach_range(file: &Path, offset: u64, size: u64) -> io::Result<LoopDevice> {
     let backing = File::open(file)?;
+    let mut config = config_for(&backing, LO_FLAGS_READ_ONLY | LO_FLAGS_AUTOCLEAR);
+    config.info.offset = offset;
+    config.info.sizelimit = size;
+    configure_free(&config)
+}
+
+/// Binds `file` to the next free loop device until [`detach`] is called, and returns the device.
+pub fn attach(file: &Path, is_read_only: bool, has_partitions: bool) -> io::Result<PathBuf> {
+    let (backing, is_read_only) = match OpenOptions::new().read(true).write(!is_read_only).open(file) {
+        // A disk that cannot be written can still be a read-only volume.
+        Err(error) if matches!(error.raw_os_error(), Some(libc::EROFS | libc::EACCES)) => {
+            (File::open(file)?, true)
+        }
+        opened => (opened?, is_read_only),
+    };
+    let flags =
+        (u32::from(is_read_only) * LO_FLAGS_READ_ONLY) | (u32::from(has_partitions) * LO_FLAGS_PARTSCAN);
+    Ok(configure_free(&config_for(&backing, flags))?.path)
+}
+
+/// Releases a loop device's file. If the device is in use, the kernel does so once the device is closed.
+pub fn detach(device: &Path) -> io::Result<()> {
+    let device = File::open(device)?;
+    // SAFETY: this ioctl takes no argument.
+    if unsafe { libc::ioctl(device.as_raw_fd(), LOOP_CLR_FD, 0) } < 0 {
+        return Err(io::Error::last_os_error());
+    }
+    Ok(())
+}
+
+/// Returns the first free loop device, which the kernel creates if there is none.
+pub fn first_free() -> io::Result<PathBuf> {
     let control = OpenOptions::new().read(true).write(true).open("/dev/loop-control")?;
     // SAFETY: this ioctl takes no argument and returns a number.
     let number = unsafe { libc::ioctl(control.as_raw_fd(), LOOP_CTL_GET_FREE) };
     if number < 0 {
         return Err(io::Error::last_os_error());
     }
-    let path = PathBuf::from(format!("/dev/loop{number}"));
-    let device = File::open(&path)?;
-    let mut config = config_for(&backing);
-    config.info.offset = offset;
-    config.info.sizelimit = size;
-    // SAFETY: `config` is a whole `struct loop_config` that outlives the call.
-    if unsafe { libc::ioctl(device.as_raw_fd(), LOOP_CONFIGURE, &raw const config) } < 0 {
-        return Err(io::Error::last_os_error());
+    Ok(PathBuf::from(format!("/dev/loop{number}")))
+}
+
+fn configure_free(config: &LoopConfig) -> io::Result<LoopDevice> {
+    for _ in 0..ATTEMPTS {
+        let path = first_free()?;
+        let device =
+            OpenOptions::new().read(true).write(config.info.flags & LO_FLAGS_READ_ONLY == 0).open(&path)?;
+        // SAFETY: `config` is a whole `struct loop_config` that outlives the call.
+        if unsafe { libc::ioctl(device.as_raw_fd(), LOOP_CONFIGURE, std::ptr::from_ref(config)) } == 0 {
+            return Ok(LoopDevice { path, _open: device });
+        }
+        let error = io::Error::last_os_error();
+        if error.kind() != io::ErrorKind::ResourceBusy {
+            return Err(error);
+        }
     }
-    Ok(LoopDevice { path, _open: device })
+    Err(io::ErrorKind::ResourceBusy.into())
 }
 
 impl LoopDevice {
@@ -98,11 +142,11 @@ pub fn change_backing(device: &Path, file: &File) -> io::Result<()> {
     Ok(())
 }
 
-fn config_for(backing: &File) -> LoopConfig {
+fn config_for(backing: &File, flags: u32) -> LoopConfig {
     // SAFETY: every field is an integer or an array of them, for which zero is a value.
     let mut config: LoopConfig = unsafe { std::mem::zeroed() };
     config.fd = u32::try_from(backing.as_raw_fd()).expect("an open descriptor is not negative");
-    config.info.flags = LO_FLAGS_READ_ONLY | LO_FLAGS_AUTOCLEAR;
+    config.info.flags = flags;
     config
 }
 

@@ -31,10 +31,23 @@ struct Call {
     device: PathBuf,
 }
 
+/// Format a whole device or file
+#[derive(Debug, Parser)]
+#[command(args_override_self = true)]
+struct Ext4Call {
+    #[command(flatten)]
+    common: Call,
+    /// The percentage of blocks that only root may use, which is always 0
+    #[arg(short = 'm', value_name = "PERCENT", value_parser = ["0"])]
+    _reserved: Option<String>,
+}
+
 /// Runs `mkfs.ext4`. The first argument is the program name.
 #[must_use]
 pub fn mkfs_ext4(args: Vec<OsString>) -> ExitCode {
-    run("mkfs.ext4", args, |call| format(&call, Format::Ext4).map_err(|problem| (1, problem)))
+    run("mkfs.ext4", args, |call: Ext4Call| {
+        format(&call.common, Format::Ext4).map_err(|problem| (1, problem))
+    })
 }
 
 /// Runs `mkswap`. The first argument is the program name.

@@ -14,6 +14,7 @@ mod find;
 mod findmnt;
 mod flock;
 mod foreign;
+mod fsck;
 mod fstrim;
 mod getconf;
 mod getent;
@@ -24,6 +25,7 @@ mod hostname;
 mod identity;
 mod lines;
 mod ln;
+mod losetup;
 mod modules;
 mod mounts;
 mod mv;
@@ -106,6 +108,7 @@ pub const OWN: &[Program] = &[
     own!("findmnt", findmnt::run),
     own!("flock", flock::run),
     own!("free", processes::free),
+    own!("fsck", fsck::run),
     own!("fstrim", fstrim::run),
     own!("getconf", getconf::run),
     own!("getent", getent::run),
@@ -118,6 +121,7 @@ pub const OWN: &[Program] = &[
     own!("hostnamectl", identity::hostnamectl),
     own!("killall", processes::killall),
     own!("logger", notices::logger),
+    own!("losetup", losetup::run),
     own!("lsblk", disks::lsblk),
     own!("lsmod", modules::lsmod),
     own!("modprobe", modules::modprobe),

@@ -22,5 +22,16 @@ fn a_refused_mkfs_leaves_the_device_as_it_was() {
         (&kept("20M", "-L a-label-that-is-too-long"), "at most 16 bytes"),
         (&kept("20M", "-U 1234"), "not a valid UUID"),
         (&kept("20M", "-O ^has_journal"), "'-O'"),
+        (&kept("20M", "-m5"), "possible values: 0"),
     ]);
+}
+
+#[test]
+fn mkfs_takes_the_arguments_of_kubelet() {
+    use std::os::unix::process::CommandExt as _;
+    let disk = tempfile::NamedTempFile::new().unwrap();
+    disk.as_file().set_len(20 << 20).unwrap();
+    let mut mkfs = std::process::Command::new(env!("CARGO_BIN_EXE_hostos"));
+    assert!(mkfs.arg0("mkfs.ext4").args(["-F", "-m0"]).arg(disk.path()).output().unwrap().status.success());
+    assert_eq!(block_devices::probe(disk.path()).unwrap().format, "ext4");
 }

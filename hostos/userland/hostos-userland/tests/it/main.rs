@@ -6,3 +6,4 @@ mod options;
 mod sudo;
 mod text;
 mod tmpfiles;
+mod volumes;
