@@ -1,5 +1,4 @@
-//! Installs the programs that only long tests need: Kubernetes' end-to-end tests, Traefik, etcd 3.5, PostgreSQL and
-//! SeaweedFS.
+//! Installs the programs that only long tests need: Traefik, etcd 3.5, PostgreSQL and SeaweedFS.
 
 use std::fs;
 use std::os::unix::fs::symlink;
@@ -12,16 +11,6 @@ use crate::{cargo, current_docker, fetch, private_apt, setup};
 
 const SEAWEEDFS: &str = "4.18";
 const TRAEFIK: &str = "3.7.1";
-
-/// Compiles Kubernetes' end-to-end tests from Debian's source package, unless the current version of the script
-/// `build-e2e` has already done so.
-pub(crate) fn build_e2e() -> Result<()> {
-    let script = cargo::root().join("tests/kube-tests/suites/build-e2e");
-    let checksum = cargo::output(Command::new("sha256sum").arg(&script))?;
-    provide(&format!("kubernetes-e2e-{checksum:.8}"), "e2e.test", |dir| {
-        cargo::run(Command::new(&script).arg(dir))
-    })
-}
 
 pub(crate) fn install_traefik() -> Result<()> {
     provide(&format!("traefik-{TRAEFIK}"), "traefik", |dir| {

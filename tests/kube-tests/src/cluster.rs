@@ -20,10 +20,22 @@ const WORKSTATION: &str = "192.168.77.254";
 /// The number of lines of each unit's log that a failing test prints.
 const LOG_LINES: usize = 25;
 
-/// The default settings.
+/// The default settings, with the version of the programs in `PATH`.
 #[must_use]
 pub fn settings() -> Settings {
-    Settings::new("lab", Version::DEFAULT)
+    // Without the programs, no cluster starts.
+    installed("kube-apiserver")
+        .map_or_else(|| Settings::new("lab", Version::DEFAULT), |_| settings_for(&kubernetes_dir()))
+}
+
+/// The default settings, with the version of the programs in this directory.
+#[must_use]
+pub fn settings_for(programs: &Path) -> Settings {
+    let output = Command::new(programs.join("kubelet")).arg("--version").output().expect("kubelet runs");
+    let printed = String::from_utf8_lossy(&output.stdout);
+    let version =
+        printed.trim().trim_start_matches("Kubernetes ").split(['-', '+']).next().unwrap_or_default();
+    Settings::new("lab", version.parse().expect("kubelet prints its version"))
 }
 
 /// Returns settings with the frequent compactions that the step `compaction` needs.
@@ -38,6 +50,8 @@ pub fn quickly_compacting() -> Settings {
 pub struct Cluster {
     /// The nodes, managers first.
     pub nodes: Vec<Node>,
+    /// The directory of Kubernetes' programs.
+    programs: PathBuf,
     _lab: Lab,
     dir: tempfile::TempDir,
 }
@@ -47,7 +61,18 @@ impl Cluster {
     /// function does not wait for them; the test step `nodes` does that. Fails the test if a program is missing.
     #[must_use]
     pub fn start(managers: usize, workers: usize, settings: Settings) -> Option<Self> {
-        let cluster = Self::provision(managers, workers)?;
+        Self::start_from(None, managers, workers, settings)
+    }
+
+    /// Starts a cluster like [`Self::start`], with Kubernetes' programs from a directory instead of those in `PATH`.
+    #[must_use]
+    pub fn start_from(
+        programs: Option<&Path>,
+        managers: usize,
+        workers: usize,
+        settings: Settings,
+    ) -> Option<Self> {
+        let cluster = Self::provision(programs, managers, workers)?;
         cluster.nodes.iter().for_each(|node| cluster.boot(node));
         cluster.install(&cluster.nodes[managers - 1], settings);
         Some(cluster)
@@ -56,7 +81,7 @@ impl Cluster {
     /// Boots one manager with the data that `kube-lab record` saved from a release.
     #[must_use]
     pub fn of_release(release: &str) -> Option<Self> {
-        let cluster = Self::provision(1, 0)?;
+        let cluster = Self::provision(None, 1, 0)?;
         let node = &cluster.nodes[0];
         node.power_off();
         let unpack = "rm -r root etc var && tar --xattrs --xattrs-include='*' --numeric-owner --strip-components=1 -xpf \"$0\"";
@@ -71,7 +96,7 @@ impl Cluster {
         let read = |path: &str| fs::read(on_node(path)).expect("it is in the archive");
         let stored = read(&format!("{}/settings.json", layout::DIRECTORY));
         let stored: kube_core::state::Cluster = serde_json::from_slice(&stored).expect("settings");
-        symlink(kubernetes_dir(), on_node(&layout::programs(stored.settings.version))).expect("a link");
+        symlink(&cluster.programs, on_node(&layout::programs(stored.settings.version))).expect("a link");
         let secrets = serde_json::from_slice(&read(&layout::private("secrets.json"))).expect("keys");
         cluster.write_kubeconfig(node, &secrets);
         node.power_on();
@@ -80,7 +105,7 @@ impl Cluster {
     }
 
     /// Creates a cluster whose nodes run only their engines.
-    fn provision(managers: usize, workers: usize) -> Option<Self> {
+    fn provision(programs: Option<&Path>, managers: usize, workers: usize) -> Option<Self> {
         if let Some(name) = OURS.into_iter().find(|name| !built(name).exists()) {
             must_run::skip(format_args!("{name} is not built"));
             return None;
@@ -95,8 +120,9 @@ impl Cluster {
         let nodes: Vec<Node> =
             (0..managers + workers).map(|_| lab.node_of(&dir.path().join("lab/engine"))).collect();
         machines::provision(&nodes, managers);
-        write_workstation(&lab, &nodes, dir.path());
-        let cluster = Self { nodes, _lab: lab, dir };
+        let programs = programs.map_or_else(kubernetes_dir, Path::to_owned);
+        write_workstation(&lab, &nodes, dir.path(), &programs);
+        let cluster = Self { nodes, programs, _lab: lab, dir };
 
         for node in &cluster.nodes {
             node.must(&format!("ln -sf {}/lab/supervisor bin/hostos-units", cluster.dir().display()));
@@ -129,12 +155,11 @@ impl Cluster {
         let installation = Installation { settings, secrets };
         let first = &self.nodes[0];
         fs::write(first.dir().join("installation"), json!(installation).to_string()).expect("written");
-        let source = kubernetes_dir();
-        let programs = layout::programs(Version::DEFAULT);
+        let programs = layout::programs(installation.settings.version);
         first.wait_for("set -a; . /etc/environment; kvctl get nothing", "");
         first.must(&format!(
             "mkdir -p $(dirname {programs}) && ln -s '{}' {programs} && kubed install <installation",
-            source.display()
+            self.programs.display()
         ));
     }
 
@@ -209,7 +234,7 @@ fn kubernetes_dir() -> PathBuf {
 
 /// Writes the workstation's files. The workstation is just the lab's network namespace, from which commands can enter
 /// the nodes.
-fn write_workstation(lab: &Lab, nodes: &[Node], dir: &Path) {
+fn write_workstation(lab: &Lab, nodes: &[Node], dir: &Path, programs: &Path) {
     let names: Vec<&str> = nodes.iter().map(|node| node.name.as_str()).collect();
     let home = dir.display();
     let path = std::env::var("PATH").unwrap_or_default();
@@ -217,7 +242,7 @@ fn write_workstation(lab: &Lab, nodes: &[Node], dir: &Path) {
         "exec nsenter --net={} env -i HOME={home} KUBECONFIG={home}/kubeconfig PATH='{home}/lab:{}:{path}' \
          NODES='{}' PATIENCE=\"${{PATIENCE:-120}}\" WORKSTATION={WORKSTATION} \"$@\"\n",
         lab.network(),
-        kubernetes_dir().display(),
+        programs.display(),
         names.join(" "),
     );
     fs::write(dir.join("workstation"), script).expect("written");

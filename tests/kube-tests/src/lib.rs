@@ -13,7 +13,7 @@ mod story;
 use std::path::Path;
 use std::process::Command;
 
-pub use cluster::{Cluster, quickly_compacting, settings};
+pub use cluster::{Cluster, quickly_compacting, settings, settings_for};
 pub use story::{EVERYDAY, Story};
 
 /// Copies a directory of this crate into `destination`.

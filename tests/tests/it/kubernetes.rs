@@ -108,6 +108,27 @@ fn pressure_on_memory_and_disk_ends_only_the_pod_that_causes_it() -> Result<()> 
     Ok(())
 }
 
+#[test]
+fn disks_become_volumes_and_keep_their_data() -> Result<()> {
+    let here = workstation()?;
+    // The network of a local machine is 10.0.2.0/24.
+    let create =
+        format!("{CREATE} --cluster k --kubernetes {} --service-range 10.50.0.0/20", programs(&here)?);
+    let refusal = here.sh(&format!("! {create} --pod-range 10.0.0.0/16 a 2>&1"))?;
+    ensure!(refusal.contains("`--pod-range 10.0.0.0/16` overlaps"), "{refusal}");
+    here.sh(&format!("{create} --pod-range 10.60.0.0/16 a"))?;
+    succeeds(&here, "kubectl get service kubernetes -o jsonpath={.spec.clusterIP}", "10.50.0.1")?;
+    succeeds(&here, "kubectl get node a -o jsonpath={.spec.podCIDR}", "10.60.0.0/24")?;
+
+    let story = story(&here, "a")?;
+    here.sh("on a 'for name in rbd ceph nvme_tcp algif_hash; do modprobe $name || exit; done'")?;
+    if !story.run(&["nodes", "disks"], 1) {
+        eprintln!("{}", here.sh("on a 'losetup -a; journalctl -n 100 -u kubelet'").unwrap_or_default());
+    }
+    story.finish();
+    Ok(())
+}
+
 /// Prepares the workstation and these machines for the steps of `kube-tests`.
 fn story<'a>(here: &'a Workstation, nodes: &'a str) -> Result<Story<'a>> {
     here.sh(PROGRAMS)?;

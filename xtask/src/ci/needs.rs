@@ -25,7 +25,7 @@ pub(super) enum Need {
     Critest,
     CurrentDockerd,
     CurrentEtcd,
-    KubernetesE2e,
+    NewerKubernetes,
     NewestQemu,
     Npm,
     Postgresql,
@@ -85,7 +85,12 @@ impl Preparations {
             }
             Need::CurrentDockerd => current_docker::dockerd().map(drop),
             Need::CurrentEtcd => kube_suites::install_current_etcd(),
-            Need::KubernetesE2e => kube_suites::build_e2e(),
+            Need::NewerKubernetes => {
+                // No distribution packages these programs either.
+                let is_named = std::env::var_os("NEWER_KUBERNETES").is_some();
+                ensure!(is_named, "set NEWER_KUBERNETES to directories of Kubernetes: see tests/README.md");
+                Ok(())
+            }
             Need::NewestQemu => qemus::NEWEST.install(),
             Need::Npm => setup::on_demand("npm"),
             Need::Postgresql => kube_suites::install_postgresql(),

@@ -11,6 +11,8 @@ fn a_shop_runs_on_traefik_postgresql_and_a_webhook() {
     let packages = ["postgresql-17", "python3-psycopg2", "libllvm19-", "locales-", "perl-", "libjson-perl-"];
     let debian = system_tests::debian_root("kubernetes-shop", &packages).unwrap();
     std::os::unix::fs::symlink(debian, cluster.dir().join("debian")).unwrap();
+    let manifest = include_str!("../../../../docs/examples/ingress/traefik.yaml");
+    std::fs::write(cluster.dir().join("traefik.yaml"), manifest).unwrap();
     let story = cluster.story();
     if story.run(&["nodes"], 1) {
         story.run(&["shop"], 1);
@@ -31,6 +33,21 @@ fn three_managers_renew_certificates_and_survive_a_loss_and_a_restart() {
             cluster.boot(node);
         }
         story.run(&["after-restart"], 1);
+    }
+    story.finish();
+}
+
+/// The programs are the usual ones under another name, so this tests only our side of 1.37's changes.
+#[test]
+fn the_settings_of_1_37_keep_metrics_and_mounts_in_other_ranges() {
+    let mut settings = settings();
+    settings.set_version("1.37.0".parse().unwrap());
+    settings.pod_range = "172.28.0.0/20".parse().unwrap();
+    settings.service_range = "198.19.4.0/24".parse().unwrap();
+    let Some(cluster) = Cluster::start(1, 1, settings) else { return };
+    let story = cluster.story();
+    if story.run(&["nodes"], 1) {
+        story.run(&["metrics", "next-version", "mounts", "volumes", "services", "dns", "runtime"], 4);
     }
     story.finish();
 }

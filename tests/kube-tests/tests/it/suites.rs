@@ -3,21 +3,11 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use kube_tests::{Cluster, settings};
+use kube_tests::{Cluster, settings_for};
 
 /// The packages from which the suites' images are built.
 const PACKAGES: [&str; 7] =
-    ["bind9-dnsutils", "busybox", "curl", "netcat-openbsd", "nginx", "procps", "iproute2-"];
-
-/// Patterns for the end-to-end tests that never run.
-const SKIPPED: &[&str] = &[
-    r"\[(Slow|Serial|Disruptive)\]",
-    // These tests would reach outside the lab through privileges, this computer's /tmp, or public registries.
-    "PrivilegedPod",
-    "SCTP",
-    "HostPath",
-    "be able to pull",
-];
+    ["bind9-dnsutils", "busybox", "curl", "iproute2", "netcat-openbsd", "nginx", "procps"];
 
 #[test]
 fn critest_passes() {
@@ -36,30 +26,37 @@ fn critest_passes() {
 }
 
 #[test]
-fn e2e_tests_of_nodes_volumes_and_the_network_pass() {
-    end_to_end(r"\[(Node)?Conformance\]", 174);
+fn e2e_tests_of_conformance_pass() {
+    end_to_end("conformance", r"\[Conformance\]", "", 446);
 }
 
 #[test]
 fn e2e_tests_of_network_policies_pass() {
-    end_to_end("NetworkPolicy", 29);
+    end_to_end("network-policies", "Netpol", "SCTP", 46);
 }
 
-fn end_to_end(focus: &str, cases: usize) {
-    if !test_kit::has("e2e.test") {
+/// Runs the cases that match `focus` and not `skip`, on the last version in `NEWER_KUBERNETES`.
+fn end_to_end(name: &str, focus: &str, skip: &str, cases: usize) {
+    let Some(programs) =
+        std::env::var_os("NEWER_KUBERNETES").and_then(|list| std::env::split_paths(&list).last())
+    else {
+        return must_run::skip(
+            "NEWER_KUBERNETES does not name a directory with Kubernetes 1.36 and its tests",
+        );
+    };
+    if !["etcd", "openssl"].into_iter().all(test_kit::has) {
         return;
     }
-    let mut settings = settings();
+    let debian = debian();
+    let mut settings = settings_for(&programs);
+    // A privileged pod would reach outside the lab.
     settings.flags.insert("kube-apiserver".into(), vec!["--allow-privileged=false".into()]);
-    let Some(cluster) = Cluster::start(1, 1, settings) else { return };
+    let Some(cluster) = Cluster::start_from(Some(&programs), 1, 1, settings) else { return };
     let story = cluster.story();
     story.run(&["nodes"], 1);
     story.finish();
-    run(cluster.workstation(script("e2e")).arg(debian()).args([
-        &cases.to_string(),
-        focus,
-        &SKIPPED.join("|"),
-    ]));
+    let report = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("kubernetes-{name}.xml"));
+    run(cluster.workstation(script("e2e")).arg(debian).arg(report).args([&cases.to_string(), focus, skip]));
 }
 
 fn debian() -> PathBuf {

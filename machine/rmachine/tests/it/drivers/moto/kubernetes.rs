@@ -129,6 +129,70 @@ fn a_rotation_ends_old_credentials_and_keeps_pods_and_backups() {
     assert_eq!(cloud.ok(&old_credentials), "401\n401");
 }
 
+/// `NEWER_KUBERNETES` has the programs of the following minor versions, one directory for each.
+#[test]
+#[ignore = "needs root, moto and the previous release: `cargo xtask test` provides for it"]
+fn a_cluster_of_the_previous_release_upgrades_through_each_minor_version_under_load() {
+    const OLD: &str = "RMACHINE_HOSTBOX=~/../old-hostbox ~/../old/rmachine";
+    /// Creates ConfigMaps without a break, and lists each acknowledged one in `written`.
+    const WRITER: &str = "for number in $(seq 10000); do
+            test ! -e stop || break
+            ! kubectl create --request-timeout=5s configmap load-$number -o name >> written || sleep 0.5
+        done > /dev/null 2>&1 &";
+    /// Calls a Service from a pod, and logs whether each call was answered.
+    const CALLER: &str = "kubectl run -n before-loss caller --image=tools:1 -- sh -c \
+        'while sleep 0.2; do timeout 20 wget -qO /dev/null web/cgi-bin/who && echo answered || echo failed; done'
+        kubectl wait -n before-loss --timeout=120s --for=condition=Ready pod/caller";
+
+    let [Some(previous), Some(newer)] = ["PREVIOUS_RELEASE", "NEWER_KUBERNETES"].map(std::env::var_os) else {
+        return must_run::skip("PREVIOUS_RELEASE or NEWER_KUBERNETES is not set");
+    };
+    if !["kube-apiserver", "docker-current"].into_iter().all(test_kit::has) {
+        return;
+    }
+    let Some(cloud) = Cloud::start() else { return };
+    add_tools(&cloud);
+    let mount = |name: &str, source: &std::path::Path| {
+        let target = cloud.path(name);
+        cloud.configure(&format!("mkdir {0}; mount --bind '{1}' {0}", target.display(), source.display()));
+    };
+    mount("old", previous.as_ref());
+    let rig = cloud.path("");
+    cloud.configure(&format!(
+        "cd {}; sed 's|/bin/hostbox|/old/hostbox|' hostbox > old-hostbox",
+        rig.display()
+    ));
+
+    let machines = format!("-d amazonec2 --amazonec2-ami {} --cluster k --managers 2 a b c", cloud.image());
+    cloud.ok(&format!("{OLD} create --kubernetes --kubernetes-dir ../older {machines}"));
+    cloud.ok("for node in a b c; do tar -C ../root -c . | docker-on $node import -c 'ENV PATH=/bin' - busybox; done");
+    run(&cloud, "nodes");
+    cloud.ok(WRITER);
+    cloud
+        .prints("! rmachine cluster kubernetes k --kubernetes-version 1.99.0", "one minor version at a time");
+    cloud.ok("rmachine upgrade c b a; rmachine kubeconfig k");
+    cloud.eventually("rmachine status --cluster k | grep 'has had no security fixes since'");
+
+    run(&cloud, "before-loss");
+    cloud.eventually("kubectl exec -n before-loss client -- wget -qO- web/cgi-bin/who");
+    cloud.ok(CALLER);
+    let containers = "kubectl get pods -n before-loss -o jsonpath={..containerID}";
+    let before = cloud.ok(containers);
+    for (step, directory) in std::env::split_paths(&newer).enumerate() {
+        mount(&format!("newer{step}"), &directory);
+        cloud.ok(&format!("rmachine cluster kubernetes k --kubernetes-dir ../newer{step}"));
+        let version = cloud.ok(&format!("../newer{step}/kubelet --version | cut -d ' ' -f 2"));
+        cloud.eventually(&format!("test $(kubectl get nodes | grep -w Ready | grep -cF {version}) = 3"));
+        assert_eq!(cloud.ok(containers), before, "{version}");
+    }
+
+    assert_eq!(cloud.ok("touch stop; kubectl logs -n before-loss caller | sort -u"), "answered");
+    let lost = "sort written > acknowledged; kubectl get configmaps -o name | sort | comm -13 - acknowledged";
+    assert_eq!(cloud.ok(&format!("test $(wc -l < written) -gt 20; {lost}")), "");
+    assert_eq!(cloud.ok("kubectl exec -n before-loss client -- cat /data/file"), "kept");
+    run(&cloud, "services dns volumes metrics");
+}
+
 /// Gives the workstation the Kubernetes programs, `kube-tests` and the tools that it calls. They are mounted or copied,
 /// since the workstation's user may be unable to read the checkout.
 pub(super) fn add_tools(cloud: &Cloud) {

@@ -1,4 +1,7 @@
-{apiVersion: v1, kind: ServiceAccount, metadata: {name: traefik}}
+# Traefik as the ingress controller, on port 443. See ../../guides/kubernetes-ingress.md.
+{apiVersion: v1, kind: Namespace, metadata: {name: traefik}}
+---
+{apiVersion: v1, kind: ServiceAccount, metadata: {name: traefik, namespace: traefik}}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
@@ -13,7 +16,7 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding
 metadata: {name: traefik}
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: traefik}
-subjects: [{kind: ServiceAccount, name: traefik, namespace: shop}]
+subjects: [{kind: ServiceAccount, name: traefik, namespace: traefik}]
 ---
 apiVersion: networking.k8s.io/v1
 kind: IngressClass
@@ -22,29 +25,28 @@ spec: {controller: traefik.io/ingress-controller}
 ---
 apiVersion: apps/v1
 kind: Deployment
-metadata: {name: traefik}
+metadata: {name: traefik, namespace: traefik}
 spec:
   selector: {matchLabels: {app: traefik}}
   template:
     metadata: {labels: {app: traefik}}
     spec:
       serviceAccountName: traefik
-      nodeSelector: {tier: front}
       securityContext: {runAsUser: 65532, runAsNonRoot: true, seccompProfile: {type: RuntimeDefault}}
       containers:
       - name: main
-        image: traefik:1
+        image: traefik:v3.7.1
         args:
         - --global.checknewversion=false
         - --global.sendanonymoususage=false
         - --entrypoints.websecure.address=:8443
         - --entrypoints.websecure.http.tls=true
-        - --providers.kubernetesingress.ingressendpoint.publishedservice=shop/traefik
+        - --providers.kubernetesingress.ingressendpoint.publishedservice=traefik/traefik
         - --ping
         readinessProbe: {httpGet: {path: /ping, port: 8080}, periodSeconds: 2, timeoutSeconds: 10}
         securityContext: {readOnlyRootFilesystem: true, allowPrivilegeEscalation: false, capabilities: {drop: [ALL]}}
 ---
 apiVersion: v1
 kind: Service
-metadata: {name: traefik}
+metadata: {name: traefik, namespace: traefik}
 spec: {type: LoadBalancer, externalTrafficPolicy: Local, selector: {app: traefik}, ports: [{port: 443, targetPort: 8443}]}
