@@ -17,4 +17,4 @@ has " 80 web.$zone" lookup srv "_http._tcp.web.$zone"
 has "name = web.$zone" lookup ptr "$(tr . '\n' <<<"$ip" | tac | paste -sd.).in-addr.arpa"
 refuses NXDOMAIN lookup a "nothing.$zone"
 for name in web "web.$STEP" alias; do eventually has '^first ' inside client "wget -qO- $name/cgi-bin/who"; done
-has '^Address: 10.96.0.1$' inside web 'nslookup -type=a kubernetes.default.svc.cluster.local'
+has "^Address: $(command kubectl get -n default service/kubernetes -o 'jsonpath={.spec.clusterIP}')\$" inside web 'nslookup -type=a kubernetes.default.svc.cluster.local'
