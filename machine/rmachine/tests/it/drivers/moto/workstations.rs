@@ -222,7 +222,11 @@ fn a_colleague_controls_the_machines(cloud: &Cloud) {
 /// Kills `create` between the start of a manager's store and its promotion.
 fn a_learner_is_a_problem_that_a_colleague_solves(cloud: &Cloud, create: &str) {
     cloud.ok("cp -a first older");
-    cloud.ok(&format!("rmachine -s first {create} x > create.log 2>&1 & echo $! > pid"));
+    // Like release 0.5.0, these daemons take no request to join, and so do not promote their learner.
+    cloud.ok(r#"sed '1a test "$1" != --join || exit 2' $RMACHINE_HOSTBOX > older-hostbox"#);
+    cloud.ok(&format!(
+        "RMACHINE_HOSTBOX=older-hostbox rmachine -s first {create} x > create.log 2>&1 & echo $! > pid"
+    ));
     // While the workstation cannot reach the store of `x`, `create` waits for it.
     let servers = "curl -sS $HCLOUD_ENDPOINT/servers?name=x | grep -o '203.0.113.[0-9]*'";
     cloud.eventually(servers);
