@@ -8,11 +8,38 @@ use machine_control::failure::Failure;
 use machine_control::machine::Machine;
 use machine_types::MachineName;
 
+use crate::backups::data_key;
+use crate::kubernetes;
 use crate::kv::Kv;
+use crate::users::recovery_key;
 
 /// Writes a snapshot of the member on `machine` to `file`, which is replaced atomically.
 pub fn save(context: &Context, cluster: &MachineName, machine: &Machine, file: &Path) -> Result<(), Failure> {
+    if recovery_key::is_at(file) {
+        return Err(Failure::new(format!("{} is a cluster's recovery key", file.display()))
+            .hint("choose another file"));
+    }
     Kv::call_member(context, cluster, machine, async |client| {
         backup_store::snapshot::save(client, file, |_| Ok(())).await.context("could not save it")
     })
+}
+
+/// Saves a whole backup of a cluster whose last manager is about to go, in `kept-backups/` of the storage path.
+pub(crate) fn save_last_copy(
+    context: &Context,
+    cluster: &MachineName,
+    manager: &MachineName,
+) -> Result<(), Failure> {
+    let machine = Machine::load(context, manager)?;
+    let directory = context.store.root().join("kept-backups");
+    context.store.make_dir(&directory)?;
+    let file = directory.join(format!("{cluster}-{}.db", time::OffsetDateTime::now_utc().unix_timestamp()));
+    save(context, cluster, &machine, &file)?;
+    data_key::save(context, cluster, &machine, &file)?;
+    kubernetes::backup::save(context, cluster, &file)?;
+    eprintln!(
+        "hint: the store's data is saved; in a new cluster, `rmachine cluster restore {cluster} {}` brings it back",
+        file.display()
+    );
+    Ok(())
 }

@@ -81,12 +81,11 @@ pub fn join_with(
     if let Some(source) = machine.capabilities().cached_from
         && (source != *cluster || record.members.contains_key(name))
     {
-        let failure = if machine.can_be_provisioned() {
-            Failure::new(format!("machine `{name}` is a member of cluster `{source}` already"))
-        } else {
-            Failure::new(format!("`{name}` has joined cluster `{source}` by itself"))
-        };
-        return Err(failure.hint(format!("`rmachine rm {name}` removes it from there")));
+        if machine.can_be_provisioned() {
+            return Err(already_a_member(name, &source));
+        }
+        return Err(Failure::new(format!("`{name}` has joined cluster `{source}` by itself"))
+            .hint(format!("`rmachine rm {name}` removes it from there")));
     }
     let network = Network::for_joining(&record, &machine);
     routing::check_on(&record, &machine, network)?;
@@ -281,7 +280,7 @@ fn admit(
     }
     // Joining begins with an empty store: a member that serves must not lose its data.
     if machine.record.is_complete() && record.members.get(name).is_some_and(|member| member.complete) {
-        return Err(Failure::new(format!("machine `{name}` is a member of cluster `{cluster}` already")));
+        return Err(already_a_member(name, cluster));
     }
     if let Some((other, member)) = record.others(name).find(|(_, member)| Some(member.address) == address) {
         return Err(Failure::new(format!("member `{other}` has the address {} already", member.address))
@@ -296,6 +295,12 @@ fn admit(
     keys::cluster_keys(context, cluster)?;
     cluster::save(context, &record)?;
     Ok(entry)
+}
+
+fn already_a_member(name: &MachineName, cluster: &MachineName) -> Failure {
+    Failure::new(format!("machine `{name}` is a member of cluster `{cluster}` already")).hint(format!(
+        "`docker node promote` and `demote` change its role; to rebuild its store, first run `rmachine cluster leave {name}`"
+    ))
 }
 
 fn become_member(

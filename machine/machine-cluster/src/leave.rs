@@ -14,7 +14,7 @@ use machine_types::{MachineName, State};
 use crate::keys::MEMBER;
 use crate::membership::plan_departures;
 use crate::roster::records;
-use crate::{cluster, daemons, firewall, join, kubernetes, roles, roster};
+use crate::{cluster, daemons, firewall, join, kubernetes, roles, roster, users};
 
 const STATE_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -35,10 +35,12 @@ pub fn leave_after(
         let _lock = context.lock(name)?;
         let machine = Machine::load(context, name)?;
         let Some(entry) = records::stored_entry(&machine.place.dir) else { continue };
-        if entry.is_disowned {
+        let source = machine.capabilities().cached_from;
+        if entry.is_disowned || source.is_some_and(|cluster| users::recovery_key::was_used(context, &cluster))
+        {
             eprintln!(
-                "note: `{name}` keeps running, and only this workstation can log in to it, because a rotation has replaced \
-                 its creator's keys; its engine is reached over ssh until it joins again"
+                "note: `{name}` keeps running, and this workstation lists it, because its creator's keys are gone; its \
+                 engine is reached over ssh until it joins again"
             );
         } else if records::delete_if_cached(context, &machine.record)? {
             eprintln!(

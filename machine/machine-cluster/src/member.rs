@@ -358,6 +358,25 @@ pub(crate) fn finish_learner(
     mark_complete(context, &Plan::of_one(cluster, name, Entry::Join, MemberRole::Manager), name)
 }
 
+/// Invites a worker that boots together with the first managers, once `wait_for_managers` has returned. Does nothing for
+/// any other machine, which was invited before it booted.
+pub fn invite_first_worker(
+    context: &Context,
+    plan: &Plan,
+    machine: &Machine,
+    wait_for_managers: impl FnOnce(),
+) -> Result<(), Failure> {
+    if !plan.is_bootstrap || !machine.place.dir.join(INVITATION).exists() {
+        return Ok(());
+    }
+    wait_for_managers();
+    if let Some(failure) = plan.lost_majority() {
+        return Err(failure);
+    }
+    let (address, _) = record_machine(context, plan, machine)?;
+    invite(context, &plan.name, machine, &request(context, plan, machine, address)?).map(drop)
+}
+
 /// Waits until the fleet sees a worker.
 pub fn wait_until_working(
     context: &Context,
@@ -367,8 +386,6 @@ pub fn wait_until_working(
 ) -> Result<(), Failure> {
     let name = &machine.record.name;
     let id = machine.record.id.simple().to_string();
-    // A worker that has booted together with the first managers is still waiting for its invitation.
-    let mut is_invited = !plan.is_bootstrap || !machine.place.dir.join(INVITATION).exists();
     let seen = eventually(context, JOIN_TIMEOUT, || {
         if let Some(failure) = plan.lost_majority() {
             return Ok(Err(failure));
@@ -376,11 +393,6 @@ pub fn wait_until_working(
         let fleet = Kv::of(context, &plan.name)?.fleet("/machines")?;
         if fleet["machines"].as_array().into_iter().flatten().any(|machine| machine["id"] == *id) {
             return Ok(Ok(()));
-        }
-        if !is_invited {
-            let address = record_machine(context, plan, machine)?.0;
-            invite(context, &plan.name, machine, &request(context, plan, machine, address)?)?;
-            is_invited = true;
         }
         Err(Failure::new(format!("the fleet does not see `{name}`")))
     });

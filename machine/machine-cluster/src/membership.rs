@@ -5,21 +5,23 @@ use std::sync::{Once, OnceLock};
 use std::time::Duration;
 
 use cluster_core::members;
+use fleet_join::MemberRole;
 use fleet_lock::removal::Leaving;
 use machine_control::confirm::{self, Answer};
 use machine_control::context::Context;
 use machine_control::failure::Failure;
 use machine_control::machine::Machine;
-use machine_core::cluster::Cluster;
-use machine_types::MachineName;
+use machine_core::cluster::{Cluster, Member};
+use machine_types::{MachineName, State};
 
 use crate::kv::{Kv, KvMember, retry};
 use crate::older_images::drain::{self, Drained};
 use crate::quorum::observe;
-use crate::{cluster, daemons, joined, kubernetes, moved, removals};
+use crate::{backup, cluster, daemons, joined, kubernetes, moved, removals, roles, users};
 
 /// How long a request is retried. A store that has just lost its leader rejects requests for a moment.
 const SETTLE: Duration = Duration::from_secs(15);
+const STATE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Removes a machine from its cluster's store and fleet, and then from the record. The store's member list is
 /// authoritative, since the record may be wrong after an interrupted command.
@@ -120,6 +122,10 @@ pub struct Departure {
     machines: Vec<MachineName>,
     /// Whether to skip the store, because it has no majority or all its members are leaving.
     silently: bool,
+    /// The manager with the newest data, if the last managers leave while workers stay.
+    last_copy: Option<MachineName>,
+    /// Whether the machines go even if that manager's data cannot be saved.
+    is_forced: bool,
     drained: OnceLock<Drained>,
     logins: Once,
 }
@@ -132,7 +138,18 @@ pub fn plan_departures(
     names: &[MachineName],
     answer: Answer,
 ) -> Result<Vec<Departure>, Failure> {
-    plan(context, clusters, names, answer, false)
+    plan(context, clusters, names, answer, Purpose::Leave)
+}
+
+/// Plans as [`plan_departures`] does, for machines that are deleted. Without a majority, a machine that runs is refused
+/// whatever the answer: nothing can tell which volumes it has, and a recovery may need its data.
+pub fn plan_deletions(
+    context: &Context,
+    clusters: Vec<Cluster>,
+    names: &[MachineName],
+    answer: Answer,
+) -> Result<Vec<Departure>, Failure> {
+    plan(context, clusters, names, answer, Purpose::Delete)
 }
 
 /// Plans as [`plan_departures`] does, for machines that are deleted even if their cluster loses its majority.
@@ -141,7 +158,14 @@ pub fn plan_forced_departures(
     clusters: Vec<Cluster>,
     names: &[MachineName],
 ) -> Result<Vec<Departure>, Failure> {
-    plan(context, clusters, names, Answer::Yes, true)
+    plan(context, clusters, names, Answer::Yes, Purpose::ForceDeletion)
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Purpose {
+    Leave,
+    Delete,
+    ForceDeletion,
 }
 
 fn plan(
@@ -149,8 +173,9 @@ fn plan(
     clusters: Vec<Cluster>,
     names: &[MachineName],
     answer: Answer,
-    force: bool,
+    purpose: Purpose,
 ) -> Result<Vec<Departure>, Failure> {
+    let force = purpose == Purpose::ForceDeletion;
     let mut departures = Vec::new();
     for record in clusters {
         let leaving: Vec<MachineName> =
@@ -158,13 +183,16 @@ fn plan(
         if leaving.is_empty() {
             continue;
         }
+        if !force {
+            users::check_credential(context, &record.name)?;
+        }
         if leaving.len() == record.members.len() {
             departures.push(Departure::new(record.name, leaving, true));
             continue;
         }
         moved::follow_cluster(context, &record.name);
-        let quorum = match observe(context, &record) {
-            Ok(seen) => seen.quorum,
+        let (newest, quorum) = match observe(context, &record) {
+            Ok(seen) => (seen.newest().map(|(name, _)| name.clone()), seen.quorum),
             // A broken cluster must not prevent the removal of its machines.
             Err(failure) if answer == Answer::Yes => {
                 eprintln!(
@@ -202,21 +230,55 @@ fn plan(
                     moved::advice(context, &quorum)
                 ))
             };
-            if quorum.has_majority() && !force {
-                // A confirmation would not help, because the store refuses such a removal.
+            // With a majority, a confirmation would not help, because the store refuses such a removal.
+            if quorum.has_majority() && !force
+                || purpose == Purpose::Delete && may_be_needed(context, &record, &leaving)
+            {
                 return Err(refusal);
             }
             confirm::or_refuse(answer, refusal)?;
         }
+        let last_copy = if all_voters_go { newest } else { None };
+        if last_copy.is_some() {
+            let name = &record.name;
+            let question = Failure::new(format!(
+                "cluster `{name}` would have no manager left, and its workers cannot run it without one"
+            ));
+            let hint =
+                "first promote a worker with `docker node promote`; `-y` goes ahead, and saves a backup";
+            confirm::or_refuse(answer, question.hint(hint))?;
+        }
         let silently = all_voters_go || !quorum.has_majority();
-        departures.push(Departure::new(record.name, quorum.removal_order(&leaving), silently));
+        departures.push(Departure {
+            last_copy,
+            is_forced: force,
+            ..Departure::new(record.name, quorum.removal_order(&leaving), silently)
+        });
     }
     Ok(departures)
 }
 
+/// Returns whether one of the leaving machines runs, in a cluster that may still have a manager to recover from.
+fn may_be_needed(context: &Context, record: &Cluster, leaving: &[MachineName]) -> bool {
+    let load = |name: &MachineName| Machine::load(context, name).ok();
+    let is_worker = |(name, member): (&MachineName, &Member)| {
+        member.worker || load(name).is_some_and(|it| roles::former(&it) == Some(MemberRole::Worker))
+    };
+    let runs = |machine: Machine| matches!(machine.state(STATE_TIMEOUT), Ok(State::Running));
+    !record.members.iter().all(is_worker) && leaving.iter().filter_map(load).any(runs)
+}
+
 impl Departure {
     fn new(cluster: MachineName, machines: Vec<MachineName>, silently: bool) -> Self {
-        Self { cluster, machines, silently, drained: OnceLock::new(), logins: Once::new() }
+        Self {
+            cluster,
+            machines,
+            silently,
+            last_copy: None,
+            is_forced: false,
+            drained: OnceLock::new(),
+            logins: Once::new(),
+        }
     }
 
     pub fn cluster(&self) -> &MachineName {
@@ -232,6 +294,12 @@ impl Departure {
     /// Call [`Departure::depart`] for each machine afterwards.
     pub fn begin(&self, context: &Context, force: bool) -> Result<(), Failure> {
         self.prepare_logins(context);
+        if let Some(manager) = &self.last_copy {
+            match backup::save_last_copy(context, &self.cluster, manager) {
+                Err(failure) if !self.is_forced => return Err(failure.within("the last manager stays")),
+                result => machine_control::failure::warn(result),
+            }
+        }
         let record = cluster::load(context, &self.cluster)?;
         if self.silently
             || !record.members.iter().any(|(name, it)| it.complete && !self.machines.contains(name))

@@ -340,6 +340,7 @@ impl Waiting<'_> {
         let cluster = &self.cluster;
         if let Some(reason) = reason.filter(|reason| self.reason.as_ref() != Some(reason)) {
             eprintln!("waiting for the lock of cluster `{cluster}`: {reason}");
+            eprintln!("note: if that command was killed, the lock expires within {} s", TTL.as_secs());
             self.reason = Some(reason);
         }
         if self.began.elapsed() >= WAIT_TIMEOUT {

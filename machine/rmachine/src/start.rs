@@ -20,6 +20,17 @@ pub(crate) fn bring_up(
     observer: &dyn Observer,
     limit: Duration,
 ) -> Result<(), Failure> {
+    bring_up_with(context, machine, observer, limit, |_| Ok(()))
+}
+
+/// Starts a machine as [`bring_up`] does, and runs `meanwhile` while it boots, for something that the boot waits for.
+pub(crate) fn bring_up_with(
+    context: &Context,
+    machine: &mut Machine,
+    observer: &dyn Observer,
+    limit: Duration,
+    meanwhile: impl FnOnce(&Machine) -> Result<(), Failure>,
+) -> Result<(), Failure> {
     tie_to_login(machine);
     switch::ensure_for(context, machine)?;
     refresh_settings(context, machine, observer)?;
@@ -28,6 +39,7 @@ pub(crate) fn bring_up(
     let before = machine.record.driver.clone();
     machine.drive(context, observer, limit, |driver, session| driver.start(session))?;
     directories::ensure_all(context, machine, observer)?;
+    meanwhile(machine)?;
     machine.drive(context, observer, limit, |driver, session| driver.wait_ready(session))?;
     if machine.record.is_complete() && machine.record.driver != before {
         // A provider may have given it another address.

@@ -24,6 +24,7 @@ use serde_json::{Value, json};
 
 use crate::connection::{self, Connection};
 use crate::kv::Kv;
+use crate::members::RequestError;
 use crate::quorum::require_majority;
 use crate::{cluster, joined, moved, roster};
 
@@ -158,6 +159,20 @@ fn exchange_removals(context: &Context, cluster: &MachineName, kv: &Kv) -> Resul
     ids.extend(known);
     let file = context.store.cluster(cluster).join(REMOVED);
     Ok(machine_store::write_atomic(&file, json!(ids).to_string().as_bytes(), 0o600)?)
+}
+
+/// Fails if this workstation has a login that the cluster refuses. Such a login looks like a cluster that is down,
+/// because the store closes the connection, and only fleetd says why.
+pub fn check_credential(context: &Context, cluster: &MachineName) -> Result<(), Failure> {
+    if !crate::keys::is_login(&context.store.cluster(cluster)) {
+        return Ok(());
+    }
+    let answer = Kv::of(context, cluster)?.call_fleet(Request::get("/discovery")).map(drop);
+    if let Err(RequestError::Refused(reason) | RequestError::Forbidden(reason)) = answer {
+        return Err(Failure::new(format!("cluster `{cluster}` refuses this workstation's login: {reason}"))
+            .hint("ask an administrator for a new token, and run `rmachine cluster login`"));
+    }
+    Ok(())
 }
 
 /// Returns the ids of the users whom this workstation knows to be removed.

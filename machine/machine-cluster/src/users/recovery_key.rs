@@ -17,6 +17,8 @@ use crate::routing::Network;
 use crate::{authority, cluster, keyring, keys, roster};
 
 const HEADER: &str = "rmachine recovery key, format 1";
+/// The empty file in a cluster's directory which says that its keys came from a recovery key.
+const USED: &str = "recovered";
 /// The limit on the file's size. A key with seven managers has about 1,200 bytes.
 const LONGEST_FILE: u64 = 64 * 1024;
 
@@ -68,6 +70,16 @@ impl RecoveryKey {
             ca.key
         )
     }
+}
+
+/// Returns whether a file is a recovery key.
+pub(crate) fn is_at(file: &Path) -> bool {
+    file.is_file() && RecoveryKey::read(file).is_ok()
+}
+
+/// Returns whether this storage path has got a cluster's keys from its recovery key, and so stands in for the creator.
+pub(crate) fn was_used(context: &Context, name: &MachineName) -> bool {
+    context.store.cluster(name).join(USED).exists()
 }
 
 /// Writes a cluster's recovery key. An existing file is replaced only if it has the same CA, because an older key may
@@ -128,6 +140,7 @@ pub fn log_in(
     if keys::ca_fingerprint(&directory).is_none() {
         // An interrupted login may have left a key without its certificate.
         crate::leave::remove_file(directory.join("ca-key.pem"))?;
+        machine_store::write_atomic(&directory.join(USED), b"", 0o600)?;
         authority::store(&directory, &key.authority)?;
     }
     if cluster::find(context, name)?.is_none() {

@@ -38,7 +38,7 @@ use machine_types::{MachineName, Progress};
 use machine_workstation::{ports, sleep};
 use prepare::Prepared;
 
-use crate::start::bring_up;
+use crate::start::{bring_up, bring_up_with};
 
 pub(crate) fn run(context: &Context, args: &Create) -> Result<ExitCode, Failure> {
     progress::follow_docker_machine();
@@ -281,7 +281,12 @@ fn finish(
     // The keys are synced while the machine starts.
     let (started, synced) = thread::scope(|scope| {
         let sync = scope.spawn(|| sync_keys(context, &dir));
-        let started = bring_up(context, machine, printer, limit);
+        let invite = |machine: &Machine| {
+            plan.map_or(Ok(()), |plan| {
+                member::invite_first_worker(context, plan, machine, || managers.wait())
+            })
+        };
+        let started = bring_up_with(context, machine, printer, limit, invite);
         (started, sync.join().unwrap_or_else(|_| Err(Failure::new("a bug in rmachine: a thread panicked"))))
     });
     started?;

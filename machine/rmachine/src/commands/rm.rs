@@ -6,7 +6,7 @@ use std::sync::{Mutex, PoisonError};
 
 use clap::Args;
 use machine_cluster::keys::MEMBER;
-use machine_cluster::membership::{Departure, plan_departures, plan_forced_departures};
+use machine_cluster::membership::{Departure, plan_deletions, plan_forced_departures};
 use machine_cluster::{cluster, daemons, firewall, kubernetes, roster, switch, turn};
 use machine_control::capabilities::Capabilities;
 use machine_control::confirm::{Answer, ask};
@@ -122,7 +122,7 @@ impl Removal {
         let departures = if force {
             plan_forced_departures(context, clusters, &machines)?
         } else {
-            plan_departures(context, clusters, &machines, answer)?
+            plan_deletions(context, clusters, &machines, answer)?
         };
         let listing = |name: &MachineName| Some((name.clone(), roster::listing(context, name)?));
         let listings = machines.iter().filter_map(listing).collect();

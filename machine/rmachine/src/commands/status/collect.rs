@@ -44,6 +44,9 @@ fn with_known_machines(context: &Context, name: &MachineName) -> Result<Report, 
     kv.retain(|machine| !probed.get(machine).is_some_and(|it| it.is_unreachable));
     let mut observation = observe_through(&kv, &record)?;
     let is_silent = observation.statuses.is_empty() && kv.endpoints().next().is_some();
+    if is_silent {
+        machine_cluster::users::check_credential(context, name)?;
+    }
     if is_silent && authority::reach_manager(context, name).is_some() {
         kv = Kv::of(context, name)?;
         observation = observe_through(&kv, &record)?;

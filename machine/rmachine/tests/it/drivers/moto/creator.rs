@@ -21,6 +21,7 @@ fn a_recovery_key_outlasts_the_machines_and_needs_no_quorum() {
         test $(stat -c %a prod.key) = 600");
     cloud.prints("! rmachine cluster recovery-key prod other", "is not this cluster's present key");
     cloud.prints("! rmachine -s new cluster login --recovery-key other", "is not a recovery key");
+    cloud.prints("! rmachine cluster backup prod prod.key", "is a cluster's recovery key");
     cloud.ok("rmachine create $(cat flags) b c; rmachine rm -y a; rmachine ip b > host
         rmachine ssh c 'sudo systemctl stop kv; sudo systemctl kill fleet -s STOP; sudo kill $(cat /run/sshd.pid)'
         rm -r .rmachine");
@@ -28,6 +29,7 @@ fn a_recovery_key_outlasts_the_machines_and_needs_no_quorum() {
     cloud.prints("! rmachine cluster login --recovery-key prod.key", "--manager HOST");
     cloud.ok("rmachine cluster login --recovery-key prod.key --manager $(cat host)");
     assert_eq!(cloud.ok("rmachine ls -q | xargs"), "b c");
+    cloud.prints("! rmachine rm -y b", "`rmachine rm -f b` removes the machines anyway");
     cloud.ok("rmachine cluster recover -f prod --from b");
     assert_eq!(cloud.ok("rmachine kvctl get key --print-value-only"), "kept");
     cloud.ok("rmachine create $(cat flags) d; rmachine status --cluster prod");
@@ -60,8 +62,26 @@ fn a_creator_who_has_handed_over_is_removed_without_a_rotation() {
 
     cloud.ok("rmachine -s second cluster user rm prod ann");
     cloud.eventually("! rmachine ssh a true && ! rmachine ssh w true && ! rmachine kvctl get key");
+    for command in ["status --cluster prod", "rm -y w", "rm -y a w"] {
+        cloud.prints(&format!("! rmachine {command}"), "user `ann` was removed");
+    }
     cloud.ok(
         "rmachine cluster logout prod; rmachine gc -y -d hetzner; rmachine -s second status --cluster prod
-        rmachine -s third cluster login --recovery-key prod.key; rmachine -s third ssh w true",
+        rmachine -s third cluster login --recovery-key prod.key; rmachine -s third ssh w true
+        rmachine -s third cluster leave w; rmachine -s third cluster join prod w --role worker",
     );
+}
+
+#[test]
+#[ignore = "needs root: `cargo xtask test` provides for it"]
+fn the_last_manager_goes_only_with_consent_and_a_backup() {
+    let Some(cloud) = cluster("--managers 1 a v w") else { return };
+    cloud.ok("rmachine kvctl put key kept");
+    cloud.prints("! rmachine cluster leave a", "would have no manager left");
+    // A script may remove a cluster's machines one by one, in any order.
+    cloud.ok("for name in a v w; do rmachine rm -y $name; done; rmachine cluster rm prod");
+    cloud.ok(
+        "rmachine create $(cat flags) b; rmachine cluster restore -f prod .rmachine/kept-backups/prod-*.db",
+    );
+    assert_eq!(cloud.ok("rmachine kvctl get key --print-value-only"), "kept");
 }

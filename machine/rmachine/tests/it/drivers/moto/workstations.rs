@@ -134,7 +134,7 @@ fn a_second_workstation_replaces_upgrades_restores_and_rotates_without_the_first
     cloud.eventually("rmachine -s stolen ssh a true; rmachine -s stolen version a");
     cloud.ok("rmachine -s stolen kill -f a; rmachine -s stolen start a");
     cloud.eventually("rmachine status --cluster prod");
-    cloud.prints("rmachine -s stolen cluster leave -f a", "only this workstation can log in");
+    cloud.prints("rmachine -s stolen cluster leave -f a", "this workstation lists it");
     lists(&cloud, ".rmachine", "c");
     cloud.ok(
         "rmachine -s stolen ssh a sudo test ! -e /var/lib/fleet/tls; rmachine -s stolen cluster join prod a",
