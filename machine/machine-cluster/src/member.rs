@@ -3,6 +3,7 @@
 
 use std::io::Read as _;
 use std::net::Ipv4Addr;
+use std::thread;
 use std::time::Duration;
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
@@ -14,6 +15,7 @@ use machine_control::failure::Failure;
 use machine_control::ignition::MEMBER_CONFIG;
 use machine_control::machine::Machine;
 use machine_control::progress::Printer;
+use machine_control::tasks::each;
 use machine_control::{engine, ssh};
 use machine_core::cluster::{Entry, add_join_unit, remove_private_keys, request_config};
 use machine_core::driver::Observer;
@@ -439,24 +441,16 @@ pub fn wait_for_fleet(
             None => Ok(machines.len()),
         }
     })?;
-    // A machine registers a moment before its agents have caught up with the store.
-    let settled = eventually(context, SETTLE_TIMEOUT, || {
-        for (name, _) in &own {
-            let machine = Machine::load(context, name)?;
-            if let Some(problem) = health::of_machine(context, &machine).pop() {
-                return Err(Failure::new(format!("`{name}`: {problem}")));
-            }
-        }
-        Ok(())
+    // All requests run at once, because each costs a machine that has just booted a slow handshake.
+    let (members, settled) = thread::scope(|scope| {
+        let settled = scope.spawn(|| each(&own, |(name, _)| settle(context, cluster, name)));
+        (eventually(context, JOIN_TIMEOUT, || Kv::of(context, cluster)?.members()), settled.join())
     });
-    for machine in own.iter().filter_map(|(name, _)| Machine::load(context, name).ok()) {
-        copy_certificate(context, cluster, &machine);
-    }
-    if let Err(failure) = settled {
+    if let Err(failure) = settled.unwrap_or_else(|panic| std::panic::resume_unwind(panic)) {
         context.cancel().check()?;
         eprintln!("warning: {}", failure.message);
     }
-    let members = eventually(context, JOIN_TIMEOUT, || Kv::of(context, cluster)?.members())?;
+    let members = members?;
     let voting = members.iter().filter(|member| !member.is_learner).count();
     printer.notice(machine_core::driver::Event::Step(format!(
         "{voting} kv members, {seen} machines in the fleet"
@@ -469,6 +463,22 @@ pub fn wait_for_fleet(
     }
     eprintln!("hint: look at the cluster with `rmachine status --cluster {cluster}`");
     Ok(())
+}
+
+/// Waits until a new machine reports no problem, and copies its certificate. A machine registers a moment before its
+/// agents have caught up with the store.
+fn settle(context: &Context, cluster: &MachineName, name: &MachineName) -> Result<(), Failure> {
+    thread::scope(|scope| {
+        scope.spawn(|| {
+            Machine::load(context, name).iter().for_each(|it| copy_certificate(context, cluster, it))
+        });
+        eventually(context, SETTLE_TIMEOUT, || {
+            match health::of_machine(context, &Machine::load(context, name)?).pop() {
+                Some(problem) => Err(Failure::new(format!("`{name}`: {problem}"))),
+                None => Ok(()),
+            }
+        })
+    })
 }
 
 fn vanished(name: &MachineName, cluster: &MachineName) -> Failure {
