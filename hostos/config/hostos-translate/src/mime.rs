@@ -21,6 +21,8 @@ pub(crate) struct Part {
     pub(crate) at: Place,
     /// The number of the archive's lines before the content, unless the content was encoded.
     pub(crate) lines_before: Option<u32>,
+    /// Whether the archive ends with this part and without its closing boundary.
+    pub(crate) is_open: bool,
 }
 
 /// Returns whether the data begins with the headers of a MIME message.
@@ -55,12 +57,17 @@ fn collect(lines: &[&[u8]], skipped: usize, depth: usize, parts: &mut Vec<Part>)
         let boundary =
             parameter(declared, "boundary").ok_or_else(|| at.error("the archive names no boundary"))?;
         let sections = sections(body, &boundary);
+        let is_open = sections.last().is_some_and(|last| last.end == body.len());
         if sections.is_empty() {
             return Err(at.error(format!("the archive has no line `--{boundary}`")));
         }
-        return sections
-            .into_iter()
-            .try_for_each(|it| collect(&body[it.clone()], skipped + it.start, depth + 1, parts));
+        for section in sections {
+            collect(&body[section.clone()], skipped + section.start, depth + 1, parts)?;
+        }
+        if let Some(last) = parts.last_mut() {
+            last.is_open |= is_open;
+        }
+        return Ok(());
     }
     let file = headers.get("content-disposition").and_then(|value| parameter(value, "filename"));
     let name =
@@ -85,7 +92,7 @@ fn collect(lines: &[&[u8]], skipped: usize, depth: usize, parts: &mut Vec<Part>)
     }
     let lines_before = (content == raw).then(|| number(skipped));
     let merge_type = headers.get("merge-type").or(headers.get("x-merge-type")).map(str::to_owned);
-    parts.push(Part { name, kind, merge_type, content, at, lines_before });
+    parts.push(Part { name, kind, merge_type, content, at, lines_before, is_open: false });
     Ok(())
 }
 

@@ -16,7 +16,8 @@ pub(crate) fn translate(source: &[u8]) -> Result<Output> {
     let mut warnings = Vec::new();
     let mut unusable = Vec::new();
     let mut whole: Option<Node> = None;
-    for part in mime::parts(source)?.iter().filter(|part| !part.content.trim_ascii().is_empty()) {
+    let parts = mime::parts(source)?;
+    for part in parts.iter().filter(|part| !part.content.trim_ascii().is_empty()) {
         if let Some(what) = other_content(part) {
             let at = Place { path: String::new(), ..part.at.clone() };
             let warning = at.warning(format!("part {} has no effect: it is {what}", part.name));
@@ -44,12 +45,18 @@ pub(crate) fn translate(source: &[u8]) -> Result<Output> {
     };
     let mut out = super::translate(whole)?;
     out.warnings.extend(warnings);
+    out.warnings.extend(parts.iter().filter(|part| part.is_open).map(|part| {
+        let at = Place { path: String::new(), ..part.at.clone() };
+        let warning = at.warning(format!("the archive has no closing boundary after part {}", part.name));
+        hint(warning, "check that the file is complete")
+    }));
     Ok(out)
 }
 
 /// Describes a part, unless it is a cloud-config. Where the media type says little, the first line decides.
 fn other_content(part: &Part) -> Option<String> {
-    let content = part.content.trim_ascii_start();
+    let content =
+        part.content.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&part.content).trim_ascii_start();
     let first = content.split(|byte| *byte == b'\n').next().unwrap_or_default().trim_ascii();
     let is_vague = ["text/plain", "text/x-not-multipart", "text/x-shellscript"].contains(&part.kind.as_str())
         || part.kind.starts_with("application/");
