@@ -69,7 +69,7 @@ impl Backups {
         let unpruned = self.state().unpruned.clone();
         if let Some(newest) = unpruned {
             for old in retention::expired(&backups, &newest, settings.keep, u64::MAX) {
-                s3.delete(&old.name).await?;
+                s3.delete(&old.name).await.context("the backup was uploaded, but an old one stays")?;
             }
             self.state().unpruned = None;
         }

@@ -99,18 +99,21 @@ pub(super) fn run(context: &Context, Backups { action }: &Backups) -> Result<Exi
         Action::Keygen { file } => keygen(file)?,
         Action::Set(args) => set(context, args)?,
         Action::Ls(args) => list(context, args)?,
-        Action::Now { cluster, timeout } => {
-            for (manager, report) in backups::take_now(context, cluster, Duration::from_secs(*timeout))? {
-                let upload = if report.bucket.is_some() { ", and uploaded a backup" } else { "" };
-                eprintln!(
-                    "`{manager}` saved {}{upload}",
-                    names::file(report.disk.newest.unwrap_or_default())
-                );
-            }
-            volumes::backup::take_all(context, cluster, Duration::from_secs(*timeout))?;
-        }
+        Action::Now { cluster, timeout } => take_now(context, cluster, Duration::from_secs(*timeout))?,
     }
     Ok(ExitCode::SUCCESS)
+}
+
+/// Backs up the store and the volumes. A failure of the one does not leave the other without its backup.
+fn take_now(context: &Context, cluster: &MachineName, limit: Duration) -> Result<(), Failure> {
+    let store = backups::take_now(context, cluster, limit);
+    for (manager, report) in store.iter().flatten() {
+        let upload = if report.bucket.is_some() { ", and uploaded a backup" } else { "" };
+        eprintln!("`{manager}` saved {}{upload}", names::file(report.disk.newest.unwrap_or_default()));
+    }
+    context.cancel().check()?;
+    let volumes = volumes::backup::take_all(context, cluster, limit);
+    Failure::join(store.err().into_iter().chain(volumes.err()).collect()).map_or(Ok(()), Err)
 }
 
 /// Generates the encryption key for uploaded backups. It never replaces an existing file, because that file could be
