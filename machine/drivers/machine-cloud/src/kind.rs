@@ -38,6 +38,11 @@ pub trait Cloud: Provider + Args + Serialize + DeserializeOwned + 'static {
     /// omitted.
     fn resources(&self, call: &Call<'_>, machine: Option<Uuid>) -> ApiResult<Vec<Resource>>;
 
+    /// See [`Inventory::searched_part`].
+    fn searched_part(&self) -> Option<String> {
+        None
+    }
+
     /// See [`Inventory::servers_of_cluster`].
     fn servers_of_cluster(&self, _call: &Call<'_>, _cluster: &str) -> ApiResult<Vec<Resource>> {
         Ok(Vec::new())
@@ -154,6 +159,10 @@ struct Account<C> {
 impl<C: Cloud> Inventory for Account<C> {
     fn list(&self, cancel: &Cancel) -> Result<Vec<Resource>, DriverError> {
         Ok(self.cloud.resources(&Call { cancel, observer: None, timing: self.timing }, None)?)
+    }
+
+    fn searched_part(&self) -> Option<String> {
+        self.cloud.searched_part()
     }
 
     fn servers_of_cluster(&self, cancel: &Cancel, cluster: &str) -> Result<Vec<Resource>, DriverError> {

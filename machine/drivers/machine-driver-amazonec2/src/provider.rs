@@ -304,6 +304,10 @@ impl Cloud for AmazonEc2 {
         ("amazonec2-session-token", "SessionToken"),
     ];
 
+    fn searched_part(&self) -> Option<String> {
+        Some(format!("the region {}; `--amazonec2-region` selects another", self.region))
+    }
+
     fn complete(&mut self, flags: &ArgMatches) -> Result<(), DriverError> {
         self.apply_shared(flags)
     }

@@ -172,8 +172,11 @@ impl<'a> Api<'a> {
             let action: Action = self.get(&format!("/actions/{}", action.id), "action")?;
             match action.error {
                 Some(ErrorBody { code, message }) => {
-                    Err(DriverError::failed(format!("Hetzner: {}: {message} ({code})", action.command))
-                        .into())
+                    let error =
+                        DriverError::failed(format!("Hetzner: {}: {message} ({code})", action.command));
+                    let is_full = matches!(code.as_str(), "resource_unavailable" | "placement_error");
+                    let hint = "try again later, or choose another `--hetzner-server-location`";
+                    Err(if is_full { error.hint(hint) } else { error }.into())
                 }
                 None => Ok((action.status != "running").then_some(())),
             }

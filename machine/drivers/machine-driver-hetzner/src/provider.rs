@@ -31,7 +31,8 @@ impl Provider for Hetzner {
         let api = Api::new(self, call)?;
         let name = machine.name.host_name();
         if !api.list("servers", ("name", &name))?.is_empty() {
-            let hint = "choose another name; `rmachine gc -d hetzner` removes leftovers";
+            let hint =
+                "choose another name; `rmachine gc -d hetzner --dry-run` shows whether it is a leftover";
             return Err(DriverError::check(format!("the project has a server `{name}` already"))
                 .hint(hint)
                 .into());

@@ -33,6 +33,11 @@ pub trait Inventory {
     /// Every resource that is tagged with a machine id, in an order in which they can be deleted.
     fn list(&self, cancel: &Cancel) -> Result<Vec<Resource>, DriverError>;
 
+    /// Names the part of the account that `list` covers, such as a region, unless it covers all of it.
+    fn searched_part(&self) -> Option<String> {
+        None
+    }
+
     /// Lists the servers that are tagged with this cluster's name, if the driver sets such a tag.
     fn servers_of_cluster(&self, _cancel: &Cancel, _cluster: &str) -> Result<Vec<Resource>, DriverError> {
         Ok(Vec::new())

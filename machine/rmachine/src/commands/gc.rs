@@ -79,6 +79,15 @@ fn search(context: &Context, args: &Gc, inventory: &dyn Inventory) -> Result<Vec
     // List the resources before reading the records. `create` saves a record before it creates resources, so the
     // resources of a concurrent `create` are never mistaken for leftovers.
     let resources = inventory.list(&Default::default())?;
+    if let Some(part) = inventory.searched_part() {
+        eprintln!("note: searched {part}");
+    }
+    for (_, record) in context.store.leftovers().unwrap_or_default() {
+        let is_found = resources.iter().any(|resource| resource.machine == record.id);
+        if !is_found && args.driver.as_ref() == Some(&record.driver_name) {
+            eprintln!("note: `{}` was not found here; `rmachine gc` looks where it was created", record.name);
+        }
+    }
     let in_use = ids_in_use(context)?;
     let store = context.store.id()?;
     let unused = resources.into_iter().filter(|resource| !in_use.contains(&resource.machine));
@@ -108,20 +117,25 @@ fn search(context: &Context, args: &Gc, inventory: &dyn Inventory) -> Result<Vec
         }
         ours.retain(|resource| !Selection::is_needed_by(resource, &kept));
     }
-    let results = ours.iter().map(|resource| {
+    let mut failures = Vec::new();
+    let mut surviving = Vec::new();
+    for resource in &ours {
         // A `create` may have begun to use the resource while we were waiting for confirmation.
         if machine_cloud::claims::all(context.store.root())?.contains(&resource.machine) {
             eprintln!("Kept {}, which is in use again", describe(resource));
-            return Ok(());
+        } else if Selection::is_needed_by(resource, &surviving) {
+            eprintln!("Kept {}, because its server still exists", describe(resource));
+        } else if let Err(error) = inventory.delete(context.cancel(), resource) {
+            surviving.extend(resource.is_server().then_some(resource));
+            failures.push(error.into());
+        } else {
+            if resource.is_server() {
+                created::forget(&context.store, resource.machine);
+            }
+            eprintln!("Removed {}", describe(resource));
         }
-        inventory.delete(context.cancel(), resource)?;
-        if resource.is_server() {
-            created::forget(&context.store, resource.machine);
-        }
-        eprintln!("Removed {}", describe(resource));
-        Ok(())
-    });
-    Ok(results.filter_map(Result::err).collect())
+    }
+    Ok(failures)
 }
 
 /// Returns the ids of the store's machines and of their shared resources. Fails if a record is unreadable: that

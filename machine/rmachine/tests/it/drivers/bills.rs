@@ -98,6 +98,18 @@ fn a_server_that_a_forced_removal_left_is_listed_and_deleted_by_the_next_removal
 }
 
 #[test]
+fn gc_says_which_region_it_searched_and_what_it_did_not_find() {
+    let home = Home::new();
+    let [mock, elsewhere] = [(); 2].map(|()| Mock::<Ec2Mock>::start());
+    home.ok(&format!("create {} a", flags("amazonec2", &mock)));
+    mock.world().fault = Some((Fault::Abort, 0));
+    home.ok("rm -f a");
+    let notes = home.run(&format!("gc {}", flags("amazonec2", &elsewhere))).err;
+    assert!(notes.contains("searched the region us-east-1"), "{notes}");
+    assert!(notes.contains("`a` was not found here; `rmachine gc` looks"), "{notes}");
+}
+
+#[test]
 fn gc_in_a_copy_of_the_storage_path_spares_the_servers_of_the_original() {
     let original = Home::new();
     let copy = Home::new();
