@@ -10,11 +10,26 @@
 mod cluster;
 mod story;
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 pub use cluster::{Cluster, quickly_compacting, settings, settings_for};
 pub use story::{EVERYDAY, Story};
+
+/// The pattern of the eight conformance cases that the lab cannot serve. Six read the files of cgroup v2, and two
+/// start privileged pods.
+pub const NEED_A_MACHINE: &str =
+    "Pod InPlace Resize Container|Job should allow to use (a|the) pod failure policy";
+
+/// Returns the last directory in `NEWER_KUBERNETES`, which has the end-to-end tests. Fails the test without one.
+#[must_use]
+pub fn newest_programs() -> Option<PathBuf> {
+    let newest = std::env::var_os("NEWER_KUBERNETES").and_then(|list| std::env::split_paths(&list).last());
+    if newest.is_none() {
+        must_run::skip("NEWER_KUBERNETES does not name a directory with Kubernetes 1.36 and its tests");
+    }
+    newest
+}
 
 /// Copies a directory of this crate into `destination`.
 fn copy(directory: &str, destination: &Path) {

@@ -5,7 +5,7 @@ use std::fs;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
-use kube_tests::{EVERYDAY, Story};
+use kube_tests::{EVERYDAY, NEED_A_MACHINE, Story, newest_programs};
 use system_tests::{Workstation, busybox, eventually};
 use test_kit::contains;
 
@@ -126,6 +126,31 @@ fn disks_become_volumes_and_keep_their_data() -> Result<()> {
         eprintln!("{}", here.sh("on a 'losetup -a; journalctl -n 100 -u kubelet'").unwrap_or_default());
     }
     story.finish();
+    Ok(())
+}
+
+/// `kube-tests` runs all other conformance cases.
+#[test]
+fn conformance_cases_that_need_a_machine_pass() -> Result<()> {
+    let Some(programs) = newest_programs() else { return Ok(()) };
+    let here = workstation()?;
+    // The user may be unable to read the directory.
+    here.sh("mkdir newest")?;
+    for name in
+        ["kube-apiserver", "kube-controller-manager", "kube-scheduler", "kubelet", "kubectl", "e2e.test"]
+    {
+        fs::copy(programs.join(name), here.home().join("newest").join(name))?;
+    }
+    here.sh("ln -s ~/newest/kubectl .local/bin")?;
+    here.sh(&format!("{CREATE} --cluster k --kubernetes --kubernetes-dir newest a"))?;
+    here.sh(
+        "docker import -c 'ENV PATH=/bin' app/root.tar registry.k8s.io/e2e-test-images/busybox:1.37.0-1",
+    )?;
+    let report = here.sh(&format!(
+        "newest/e2e.test -kubeconfig=.kube/config -provider=skeleton -dump-logs-on-failure=false -disable-log-dump \
+         -ginkgo.no-color -ginkgo.timeout=80m -ginkgo.label-filter=Conformance -ginkgo.focus='{NEED_A_MACHINE}' 2>&1 || true"
+    ))?;
+    ensure!(report.contains("SUCCESS! -- 8 Passed"), "{report}");
     Ok(())
 }
 

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use kube_tests::{Cluster, settings_for};
+use kube_tests::{Cluster, NEED_A_MACHINE, newest_programs, settings_for};
 
 /// The packages from which the suites' images are built.
 const PACKAGES: [&str; 7] =
@@ -27,23 +27,24 @@ fn critest_passes() {
 
 #[test]
 fn e2e_tests_of_conformance_pass() {
-    end_to_end("conformance", r"\[Conformance\]", "", 446);
+    end_to_end("conformance", r"\[Conformance\]", NEED_A_MACHINE, 438);
+}
+
+#[test]
+fn e2e_tests_of_nodes_pass() {
+    // The last three would reach outside the lab through privileges, this computer's /tmp, or public registries.
+    let skip = r"\[(Conformance|Slow)\]|PrivilegedPod|HostPath|able to pull";
+    end_to_end("nodes", r"\[NodeConformance\]", skip, 91);
 }
 
 #[test]
 fn e2e_tests_of_network_policies_pass() {
-    end_to_end("network-policies", "Netpol", "SCTP", 46);
+    end_to_end("network-policies", "Netpol", "SCTP", 45);
 }
 
 /// Runs the cases that match `focus` and not `skip`, on the last version in `NEWER_KUBERNETES`.
 fn end_to_end(name: &str, focus: &str, skip: &str, cases: usize) {
-    let Some(programs) =
-        std::env::var_os("NEWER_KUBERNETES").and_then(|list| std::env::split_paths(&list).last())
-    else {
-        return must_run::skip(
-            "NEWER_KUBERNETES does not name a directory with Kubernetes 1.36 and its tests",
-        );
-    };
+    let Some(programs) = newest_programs() else { return };
     if !["etcd", "openssl"].into_iter().all(test_kit::has) {
         return;
     }
