@@ -19,6 +19,7 @@ const ALLOWED: &[&str] = &[
     "engine/engine-data/src/volumes/seed.rs",
     "engine/engine-image/src/store/",
     "engine/engine-shim/src/log.rs",
+    "fleetd/cluster/swarm-node/src/joining/delivery.rs",
     "fleetd/cluster/swarm-node/src/restore/pending.rs",
     "fleetd/kubernetes/kube-addons/src/volumes/directories.rs",
     "fleetd/swarm/swarm-agent/src/volumes/claims.rs",
