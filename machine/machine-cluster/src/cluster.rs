@@ -122,7 +122,7 @@ pub fn readable(context: &Context, report: impl Fn(&Failure)) -> Vec<Cluster> {
     names.iter().filter_map(|name| find(context, name).inspect_err(&report).ok().flatten()).collect()
 }
 
-fn names(context: &Context) -> Result<Vec<MachineName>, Failure> {
+pub(crate) fn names(context: &Context) -> Result<Vec<MachineName>, Failure> {
     let dir = context.store.root().join("clusters");
     if !machine_store::is_there(&dir)? {
         return Ok(Vec::new());

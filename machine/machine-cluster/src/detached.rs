@@ -6,11 +6,19 @@
 //! step with the store.
 
 use std::path::PathBuf;
+use std::time::Duration;
 
 use machine_control::context::Context;
 use machine_control::failure::Failure;
-use machine_types::MachineName;
+use machine_control::machine::Machine;
+use machine_control::ssh;
+use machine_types::{MachineName, State};
 use uuid::Uuid;
+
+use crate::{cluster, daemons};
+
+/// The timeout for each query of a former member. Most of them are off.
+const QUERY_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Records machines as detached, before they leave the cluster's record.
 pub(crate) fn add(context: &Context, cluster: &MachineName, ids: &[Uuid]) -> Result<(), Failure> {
@@ -28,6 +36,37 @@ pub fn machines(context: &Context, cluster: &MachineName) -> Result<Vec<MachineN
         record.is_ok_and(|it| it.host_options.cluster.is_none() && dir.join(it.id.to_string()).exists())
     });
     Ok(names)
+}
+
+/// Stops the daemons of a machine that has just started, if it is a former member. Two managers that were off during a
+/// recovery would otherwise serve the old store beside the new one.
+pub fn stop_daemons(context: &Context, machine: &Machine) -> Result<(), Failure> {
+    let record = &machine.record;
+    if record.host_options.cluster.is_some()
+        || !cluster::names(context)?.iter().any(|cluster| has(context, cluster, record.id))
+    {
+        return Ok(());
+    }
+    daemons::disable(machine)
+        .map_err(|failure| failure.within(&format!("`{}` may serve its cluster's old store", record.name)))
+}
+
+/// Describes each former member that runs its old store, because something other than rmachine has started it.
+pub(crate) fn problems(context: &Context, cluster: &MachineName) -> Vec<String> {
+    let problem = |name: &MachineName| {
+        let machine = Machine::load(context, name).ok()?;
+        machine.state(QUERY_TIMEOUT).ok().filter(|state| *state == State::Running)?;
+        ssh::output_as_root(&machine, "systemctl is-active kv.service", QUERY_TIMEOUT).ok()?;
+        Some(format!(
+            "`{name}` is no longer a member but runs the old store, and what is written there is lost: \
+             `rmachine cluster join {cluster} {name}` adds it again, and `rmachine cluster leave {name}` stops that store"
+        ))
+    };
+    let names = machines(context, cluster).unwrap_or_default();
+    std::thread::scope(|scope| {
+        let queries = Vec::from_iter(names.iter().map(|name| scope.spawn(|| problem(name))));
+        queries.into_iter().filter_map(|query| query.join().expect("a query does not panic")).collect()
+    })
 }
 
 pub(crate) fn has(context: &Context, cluster: &MachineName, id: Uuid) -> bool {

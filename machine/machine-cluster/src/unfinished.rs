@@ -12,7 +12,7 @@ use uuid::Uuid;
 
 use crate::connection::{Connection, TIMEOUT};
 use crate::kv::{Kv, eventually};
-use crate::{keys, rotation};
+use crate::{detached, keys, rotation};
 
 /// How long a change of a note waits for the store, which may be electing a leader.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -141,7 +141,8 @@ pub fn problems(context: &Context, cluster: &MachineName, kv: &Kv) -> Vec<String
     {
         notes.push((Command::Rotate, Note::default()));
     }
-    notes.iter().map(|(command, note)| command.problem(cluster, note)).collect()
+    let commands = notes.iter().map(|(command, note)| command.problem(cluster, note));
+    commands.chain(detached::problems(context, cluster)).collect()
 }
 
 fn read(context: &Context, cluster: &MachineName, kv: &Kv) -> Result<Vec<(Command, Note)>, Failure> {

@@ -45,7 +45,8 @@ pub(super) fn replace_authority(rotation: &Rotation<'_>) -> Result<(), Failure> 
     let names: Vec<String> = names.map(|name| name.to_string()).collect();
     if !names.is_empty() {
         eprintln!(
-            "warning: machines outside the cluster trust this storage path's former CA until `rmachine regenerate-certs {}`",
+            "warning: machines outside the cluster trust this storage path's former CA until `rmachine regenerate-certs {}`; \
+             their ssh keys stay, so rotate again if one of them joins the cluster",
             names.join(" ")
         );
     }

@@ -33,7 +33,7 @@ use machine_types::MachineName;
 use crate::applications::{Applications, State};
 use crate::roster::{self, Change, records};
 use crate::unfinished::{Command, Note};
-use crate::{cluster, joined, keys, moved, quorum, turn};
+use crate::{cluster, detached, joined, keys, moved, quorum, turn};
 
 const MEMBERS_TIMEOUT: Duration = Duration::from_secs(10);
 /// The journal's value for the fingerprint of the CA under which the rotation began.
@@ -115,6 +115,7 @@ impl Rotation<'_> {
     fn check(&self) -> Result<Vec<String>, Failure> {
         let record = cluster::load(self.context, self.cluster)?;
         let observation = quorum::require_majority(self.context, &record)?;
+        self.check_former_members()?;
         let mut losses = vec![
             "all other workstations and users (CI jobs too), Prometheus, and the holders of join tokens"
                 .to_owned(),
@@ -124,7 +125,7 @@ impl Rotation<'_> {
             let shell = log_in().map_err(|failure| {
                 failure
                     .within(&format!("`{name}` would keep the old keys"))
-                    .hint(format!("start it; if it is lost: `rmachine rm {name}`"))
+                    .hint(self.how_to_reach(name))
                     .code(Failure::CHECK_FAILED)
             })?;
             kubernetes::check(name, &shell)?;
@@ -142,6 +143,33 @@ impl Rotation<'_> {
             losses.dedup();
         }
         Ok(losses)
+    }
+
+    /// Fails while the cluster lists former members. One that joined after the rotation would bring the old keys back.
+    fn check_former_members(&self) -> Result<(), Failure> {
+        let cluster = self.cluster;
+        let former = detached::machines(self.context, cluster)?;
+        let names = Vec::from_iter(former.iter().map(MachineName::as_str)).join(" ");
+        if names.is_empty() {
+            return Ok(());
+        }
+        Err(Failure::new(format!("former members would keep the old keys: {names}"))
+            .hint(format!(
+                "first add them again with `rmachine cluster join {cluster} {names}`, or delete them with `rmachine rm {names}`"
+            ))
+            .code(Failure::CHECK_FAILED))
+    }
+
+    /// Says what to do about a member that does not let this workstation in.
+    fn how_to_reach(&self, name: &MachineName) -> String {
+        let cluster = self.cluster;
+        if matches!(Command::Rotate.note(self.context, cluster), Ok(Some(_))) {
+            return format!(
+                "another workstation has begun a rotation, which may have removed your ssh keys; finish it there, or \
+                 from a new storage path that logs in with a token from `rmachine cluster user add {cluster} NAME --role admin`"
+            );
+        }
+        format!("start it; if it is lost: `rmachine rm {name}`")
     }
 
     fn run(&self) -> Result<(), Failure> {

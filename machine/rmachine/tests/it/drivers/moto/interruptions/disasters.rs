@@ -90,3 +90,30 @@ fn a_colleague_repeats_an_interrupted_restore_of_older_images() {
         "previous"
     );
 }
+
+#[test]
+#[ignore = "needs root: `cargo xtask test` provides for it"]
+fn former_managers_bring_back_neither_their_store_nor_old_keys() {
+    let story = Story { machines: "a b c", prepare: |_| {}, ..RECOVER };
+    let Some(cloud) = story.start() else { return };
+    cloud.ok("cp -a .rmachine stolen; rmachine kill -f b c; rmachine cluster recover -f prod");
+    cloud.prints("! rmachine cluster rotate -f prod", "former members would keep the old keys: b c");
+
+    cloud.ok("rmachine start b c; rmachine ssh b '! systemctl is-active kv.service'");
+    cloud.eventually("rmachine status --cluster prod");
+    // This is how it boots when its provider starts it.
+    cloud.ok("rmachine ssh c sudo systemctl start kv fleet");
+    for path in [FIRST, SECOND] {
+        cloud.prints(
+            &format!("! rmachine -s {path} status --cluster prod"),
+            "`c` is no longer a member but runs",
+        );
+    }
+
+    cloud.ok("rmachine cluster join prod b c; rmachine -s stolen ssh b true");
+    assert!(cloud.interrupt("-s second cluster rotate -f prod", Cut::interrupt_at("done-engine-")));
+    cloud.prints("! rmachine cluster rotate -f prod", "another workstation has begun a rotation");
+    cloud.ok("rmachine -s third cluster login $(rmachine cluster user add prod ann --role admin)");
+    cloud.eventually("for host in a b c; do rmachine -s third ssh $host true; done");
+    cloud.ok("rmachine -s third cluster rotate -f prod; ! rmachine -s stolen ssh b true");
+}
