@@ -79,13 +79,14 @@ impl SafeRoot {
         Ok(bytes)
     }
 
-    /// Returns the text of `/etc/passwd` and of `/etc/group`. A missing file is empty. A file that cannot be read is an
-    /// error, because its users would otherwise silently get the group of root.
+    /// Returns the text of `/etc/passwd` and of `/etc/group`. A missing or masked file is empty. A file that cannot be
+    /// read is an error, because its users would otherwise silently get the group of root.
     pub fn read_accounts(&self) -> Result<[String; 2], String> {
+        use io::ErrorKind::{InvalidInput, NotADirectory, NotFound};
         const LARGEST: u64 = 16 << 20;
         let text = |path: &str| match self.read(path, LARGEST) {
             Ok(bytes) => Ok(String::from_utf8_lossy(&bytes).into_owned()),
-            Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => {
+            Err(error) if matches!(error.kind(), NotFound | NotADirectory | InvalidInput) => {
                 Ok(String::new())
             }
             Err(error) => Err(format!("could not read the container's /{path}: {error}")),
