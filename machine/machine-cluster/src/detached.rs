@@ -51,21 +51,27 @@ pub fn stop_daemons(context: &Context, machine: &Machine) -> Result<(), Failure>
         .map_err(|failure| failure.within(&format!("`{}` may serve its cluster's old store", record.name)))
 }
 
-/// Describes each former member that runs its old store, because something other than rmachine has started it.
-pub(crate) fn problems(context: &Context, cluster: &MachineName) -> Vec<String> {
-    let problem = |name: &MachineName| {
-        let machine = Machine::load(context, name).ok()?;
-        machine.state(QUERY_TIMEOUT).ok().filter(|state| *state == State::Running)?;
-        ssh::output_as_root(&machine, "systemctl is-active kv.service", QUERY_TIMEOUT).ok()?;
-        Some(format!(
-            "`{name}` is no longer a member but runs the old store, and what is written there is lost: \
-             `rmachine cluster join {cluster} {name}` adds it again, and `rmachine cluster leave {name}` stops that store"
-        ))
+/// Reports former members that serve the old store, because something other than rmachine has started them. One alone
+/// does no harm, since it has no majority.
+pub(crate) fn problem(context: &Context, cluster: &MachineName) -> Option<String> {
+    let runs_store = |name: &MachineName| {
+        Machine::load(context, name).is_ok_and(|machine| {
+            machine.state(QUERY_TIMEOUT).is_ok_and(|state| state == State::Running)
+                && ssh::output_as_root(&machine, "systemctl is-active kv.service", QUERY_TIMEOUT).is_ok()
+        })
     };
-    let names = machines(context, cluster).unwrap_or_default();
-    std::thread::scope(|scope| {
-        let queries = Vec::from_iter(names.iter().map(|name| scope.spawn(|| problem(name))));
+    let former = machines(context, cluster).ok().filter(|names| names.len() > 1)?;
+    let serving: Vec<&str> = std::thread::scope(|scope| {
+        let queries =
+            Vec::from_iter(former.iter().map(|it| scope.spawn(|| runs_store(it).then_some(it.as_str()))));
         queries.into_iter().filter_map(|query| query.join().expect("a query does not panic")).collect()
+    });
+    let names = serving.join(" ");
+    (serving.len() > 1).then(|| {
+        format!(
+            "former managers run the old store, and what is written there is lost: \
+             `rmachine cluster join {cluster} {names}` adds them again, and `rmachine cluster leave {names}` stops that store"
+        )
     })
 }
 

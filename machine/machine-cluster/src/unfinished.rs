@@ -142,7 +142,7 @@ pub fn problems(context: &Context, cluster: &MachineName, kv: &Kv) -> Vec<String
         notes.push((Command::Rotate, Note::default()));
     }
     let commands = notes.iter().map(|(command, note)| command.problem(cluster, note));
-    commands.chain(detached::problems(context, cluster)).collect()
+    commands.chain(detached::problem(context, cluster)).collect()
 }
 
 fn read(context: &Context, cluster: &MachineName, kv: &Kv) -> Result<Vec<(Command, Note)>, Failure> {

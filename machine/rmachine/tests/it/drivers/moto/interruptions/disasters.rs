@@ -101,12 +101,12 @@ fn former_managers_bring_back_neither_their_store_nor_old_keys() {
 
     cloud.ok("rmachine start b c; rmachine ssh b '! systemctl is-active kv.service'");
     cloud.eventually("rmachine status --cluster prod");
-    // This is how it boots when its provider starts it.
-    cloud.ok("rmachine ssh c sudo systemctl start kv fleet");
+    // This is how they boot when their provider starts them.
+    cloud.ok("for host in b c; do rmachine ssh $host sudo systemctl start kv fleet; done");
     for path in [FIRST, SECOND] {
         cloud.prints(
             &format!("! rmachine -s {path} status --cluster prod"),
-            "`c` is no longer a member but runs",
+            "former managers run the old store",
         );
     }
 
