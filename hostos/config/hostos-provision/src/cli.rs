@@ -188,6 +188,7 @@ fn rehearse(args: &Rehearse) -> Result<ExitCode, Failed> {
     let (bytes, name) = read(&args.input.file)?;
     let files = config_file::files_of(&args.input.file, args.input.files_dir.as_deref());
     let parsed = hostos_translate::parse(&bytes, &name, &*files).map_err(rejected)?;
+    parsed.warnings.iter().for_each(print_diagnostic);
     let connection = std::env::var("SSH_CONNECTION").unwrap_or_default();
     let login = args.login.as_deref().map(|user| Login::over(user, &connection));
     if matches!(login, Some(None)) {
