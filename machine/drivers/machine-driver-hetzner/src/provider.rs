@@ -155,6 +155,12 @@ impl Cloud for Hetzner {
         if self.existing_key_id.is_some() && self.existing_key_path.is_none() {
             return Err(invalid("--hetzner-existing-key-id requires --hetzner-existing-key-path"));
         }
+        if let Some(file) = self.user_data.as_ref().filter(|text| std::path::Path::new(text).is_file()) {
+            return Err(invalid(&format!(
+                "--hetzner-user-data takes the text itself, and `{file}` is a file"
+            ))
+            .hint("use `--hetzner-user-data-file`"));
+        }
         if self.hostos && (self.image_id.is_none() || self.user_data.is_some()) {
             return Err(invalid("--hetzner-hostos requires --hetzner-image-id and takes no user data"));
         }

@@ -82,7 +82,8 @@ fn search(context: &Context, args: &Gc, inventory: &dyn Inventory) -> Result<Vec
     if let Some(part) = inventory.searched_part() {
         eprintln!("note: searched {part}");
     }
-    for (_, record) in context.store.leftovers().unwrap_or_default() {
+    let leftovers = context.store.leftovers().unwrap_or_default();
+    for (_, record) in &leftovers {
         let is_found = resources.iter().any(|resource| resource.machine == record.id);
         if !is_found && args.driver.as_ref() == Some(&record.driver_name) {
             eprintln!("note: `{}` was not found here; `rmachine gc` looks where it was created", record.name);
@@ -131,6 +132,9 @@ fn search(context: &Context, args: &Gc, inventory: &dyn Inventory) -> Result<Vec
         } else {
             if resource.is_server() {
                 created::forget(&context.store, resource.machine);
+                if leftovers.iter().any(|(_, record)| record.id == resource.machine) {
+                    context.store.forget_leftover(resource.machine)?;
+                }
             }
             eprintln!("Removed {}", describe(resource));
         }

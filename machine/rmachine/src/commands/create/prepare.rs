@@ -1,5 +1,6 @@
 //! The read-only phase of `create`: finds existing machines and runs the driver's checks.
 
+use clap::parser::ValueSource;
 use machine_cluster::{cluster, switch};
 use machine_control::context::Context;
 use machine_control::drivers;
@@ -8,7 +9,7 @@ use machine_control::machine::{self, Machine};
 use machine_control::progress::Printer;
 use machine_core::driver::{MachineDir, Session};
 use machine_core::files;
-use machine_driver::{CreateRequest, DriverKind};
+use machine_driver::{CreateRequest, DriverKind, Scope};
 use machine_store::StoreError;
 use machine_types::{AuthOptions, CONFIG_VERSION, EngineOptions, HostOptions, MachineName, Progress, Record};
 use machine_workstation::sleep;
@@ -111,6 +112,7 @@ pub(crate) fn prepare_from(
     if resumed {
         let is_configured = place.dir.join("server.pem").exists();
         follow_changed_flags(args, &mut record.host_options, is_configured, &printer);
+        note_kept_driver_flags(kind, args, &printer);
     }
     let workstation = ThisWorkstation { context, args };
     let request = request(&workstation, kind, &place)?;
@@ -182,6 +184,21 @@ fn follow_changed_flags(args: &Create, stored: &mut HostOptions, is_configured: 
             "warning: it keeps the `--engine-…`, `--swarm…` and `--tls-san` flags of the interrupted create; \
              to use the new ones, remove it and create it again",
         );
+    }
+}
+
+/// Says that a resumed create does not apply the driver's flags again, since the machine may exist already.
+fn note_kept_driver_flags(kind: &dyn DriverKind, args: &Create, printer: &Printer) {
+    let prefix = format!("{}-", args.driver);
+    let flags = &args.driver_flags.matches;
+    let is_given =
+        |id: &str| id.starts_with(&prefix) && flags.value_source(id) == Some(ValueSource::CommandLine);
+    let keeps_flags = kind.info().scope == Scope::Machine && kind.bare_metal().is_none();
+    if keeps_flags && flags.ids().any(|id| is_given(id.as_str())) {
+        printer.step(&format!(
+            "warning: it keeps the `--{prefix}…` settings of the interrupted create; if you have changed them, \
+             remove it and create it again"
+        ));
     }
 }
 

@@ -107,6 +107,25 @@ fn gc_says_which_region_it_searched_and_what_it_did_not_find() {
     let notes = home.run(&format!("gc {}", flags("amazonec2", &elsewhere))).err;
     assert!(notes.contains("searched the region us-east-1"), "{notes}");
     assert!(notes.contains("`a` was not found here; `rmachine gc` looks"), "{notes}");
+    mock.world().fault = None;
+    home.ok(&format!("gc {} -y", flags("amazonec2", &mock)));
+    assert!(!home.run("ls").err.contains("billed"));
+}
+
+#[test]
+fn flags_that_would_have_no_effect_are_named() {
+    let home = Home::new();
+    let mock = Mock::<HetznerMock>::start();
+    let create = format!("create {}", flags("hetzner", &mock));
+    home.ok(&format!("{create} a"));
+    let record = home.machine("a/config.json");
+    let output = home.run(&format!("{create} --hetzner-user-data {} b", record.display()));
+    assert!(output.code != 0 && output.err.contains("--hetzner-user-data-file"), "{}", output.err);
+
+    let unfinished = std::fs::read_to_string(&record).unwrap().replace("\"done\"", "\"driver\"");
+    std::fs::write(record, unfinished).unwrap();
+    let output = home.run(&format!("{create} --hetzner-server-type cax11 a")).err;
+    assert!(output.contains("it keeps the `--hetzner-…` settings"), "{output}");
 }
 
 #[test]
