@@ -191,6 +191,8 @@ fn answer(members: &Members, own: u64, request: &Request) -> (u16, String) {
             (200, "{}".into())
         }
         "/v3/maintenance/alarm" if majority => (200, "{}".into()),
+        // Like release 0.5.0, this fleetd leaves a removal to the workstation.
+        "/fleet/v1/updates/removal" => (404, "{}".into()),
         // fleetd answers these from memory, without the store.
         "/fleet/v1/backups" => (404, "{}".into()),
         "/fleet/v1/addresses" => (200, json!({ "addresses": [] }).to_string()),
