@@ -98,6 +98,8 @@ fn former_managers_bring_back_neither_their_store_nor_old_keys() {
     let Some(cloud) = story.start() else { return };
     cloud.ok("cp -a .rmachine stolen; rmachine kill -f b c; rmachine cluster recover -f prod");
     cloud.prints("! rmachine cluster rotate -f prod", "former members would keep the old keys: b c");
+    cloud.ok("rmachine -s eve cluster login $(rmachine cluster user add prod eve --role admin)");
+    cloud.prints("rmachine cluster user rm prod eve", "the former member `b` still lets `eve` in");
 
     cloud.ok("rmachine start b c; rmachine ssh b '! systemctl is-active kv.service'");
     cloud.eventually("rmachine status --cluster prod");
