@@ -45,7 +45,8 @@ fn an_update_renews_an_old_loader_and_survives_power_cuts() -> Result<()> {
     ensure!(!computer.console().contains("boot loader"), "{}", computer.console());
     drop(computer);
 
-    with_bios(here.store())?.shows(&["release 90.0.0", "on trial"])?;
+    // The kernel arguments appear before the machine is ready, and so before the trial can end.
+    with_bios(here.store())?.shows(&["story.new", "rmachine.trial="])?;
 
     let computer = with_bios(here.store())?;
     computer.shows(&["release 90.0.0", "in slot A$"])?;
