@@ -144,12 +144,16 @@ async fn start_session(
     let restored = restore::finish(config.clone());
     if let Some((follower, node)) = follower.zip(session.node.clone()) {
         let search = store_tls(config)?.map(|tls| follower.find_stores(&node, tls));
+        let removal = follower.notice_removal(&node, session.lease.clone());
         session.tasks.spawn(async move {
-            // During a restore, a search could find members of the replaced store.
+            // During a restore, both could reach members of the replaced store.
             restored.await;
-            if let Some(search) = search {
-                search.await;
-            }
+            let search = async {
+                if let Some(search) = search {
+                    search.await;
+                }
+            };
+            tokio::join!(search, removal);
         });
         // This task does not wait for the check of the store's format, so that a manager can list its backups while the
         // store is down.

@@ -20,6 +20,7 @@ mod faults;
 mod file_watch;
 mod floating;
 mod format;
+mod former_member;
 mod health;
 mod joining;
 mod member;

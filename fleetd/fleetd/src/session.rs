@@ -30,6 +30,7 @@ pub(crate) struct Session {
     /// What the machine reports of itself.
     pub(crate) record: watch::Sender<MachineRecord>,
     pub(crate) node: Option<Arc<swarm::Node>>,
+    pub(crate) lease: member::LeaseView,
     /// The tasks that start units and containers. They are stopped first, because deregistering the machine still needs
     /// the other tasks.
     pub(crate) agents: JoinSet<()>,
@@ -51,7 +52,9 @@ impl Session {
         let api = Api::new(registry.clone(), config, record.subscribe(), Arc::clone(&metrics), recorder)?;
         let node = swarm.map(|setup| swarm::Node::new(setup, &api, client.clone()));
         let tasks = api::bind(config, &api).await?.into_iter().collect();
-        let mut session = Self { api, registry, record, node, agents: JoinSet::new(), tasks };
+        let (lease_in, lease) = watch::channel(None);
+        let mut session = Self { api, registry, record, node, lease, agents: JoinSet::new(), tasks };
+        session.start_registration(config, lease_in);
         session.start_agents(config, &metrics)?;
         session.tasks.spawn(session.api.recorder.clone().run());
         if session.api.identity().is_some() {
@@ -82,10 +85,9 @@ impl Session {
     fn start_agents(&mut self, config: &Config, metrics: &Arc<Metrics>) -> Result<()> {
         let machine = config.machine_id.clone();
         let record = self.record.subscribe();
-        let (lease_in, lease) = watch::channel(None);
+        let lease = self.lease.clone();
         let checks = &self.api.checks;
         self.tasks.spawn(faults::watch(checks.faults.clone(), checks.directories.clone(), Units::of(config)));
-        self.start_registration(config, lease_in);
         if let Some(node) = self.node.clone() {
             self.start_swarm_agent(Arc::clone(&node), lease.clone(), config.agent_ttl);
             self.tasks.spawn(Arc::clone(&node).watch_health());

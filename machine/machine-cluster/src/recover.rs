@@ -27,6 +27,7 @@ use crate::leave::detach;
 use crate::member::wait_for_fleet;
 use crate::quorum::observe;
 use crate::replacement::{self, Manager, Replacement, Sources, StoreCopy};
+use crate::routing::Network;
 use crate::unfinished::{Command, Note};
 use crate::{authority, cluster, daemons, detached, joined, kubernetes, moved, roles, roster, users};
 
@@ -299,9 +300,14 @@ fn release(context: &Context, name: &MachineName, ids: &[Uuid]) -> Result<Vec<St
             continue;
         }
         let machine = Machine::load(context, other)?;
-        // The machine is most likely off. If it is running, its old store must not keep running beside the new one.
+        // The machine is most likely off, and notices its removal when it boots. An older image does not.
         if machine.state(STATE_TIMEOUT).is_ok_and(|state| state == State::Running) {
-            let stopped = daemons::disable(&machine);
+            // Where fleetd can reach the cluster, it stays, because it removes the keys of users whose access ends.
+            let stopped = if Network::of_machine(&machine).is_reachable() {
+                daemons::run_as_root(&machine, "systemctl disable --now kv.service")
+            } else {
+                daemons::disable(&machine)
+            };
             failure::warn(stopped.map_err(|it| it.within(&format!("the daemons of `{other}` still run"))));
         }
         detach(context, other)?;

@@ -12,7 +12,7 @@ use uuid::Uuid;
 
 use crate::connection::{Connection, TIMEOUT};
 use crate::kv::{Kv, eventually};
-use crate::{detached, keys, rotation};
+use crate::{keys, rotation};
 
 /// How long a change of a note waits for the store, which may be electing a leader.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -141,8 +141,7 @@ pub fn problems(context: &Context, cluster: &MachineName, kv: &Kv) -> Vec<String
     {
         notes.push((Command::Rotate, Note::default()));
     }
-    let commands = notes.iter().map(|(command, note)| command.problem(cluster, note));
-    commands.chain(detached::problem(context, cluster)).collect()
+    notes.iter().map(|(command, note)| command.problem(cluster, note)).collect()
 }
 
 fn read(context: &Context, cluster: &MachineName, kv: &Kv) -> Result<Vec<(Command, Note)>, Failure> {

@@ -20,6 +20,18 @@ const CONNECT: Duration = Duration::from_secs(20);
 
 /// Returns where and how to log in to a machine that runs.
 pub fn target(machine: &Machine) -> Result<Target, Failure> {
+    target_through(machine, Membership::of(&machine.record))
+}
+
+/// Gives this workstation ssh access again to a machine that it created, whose keys a colleague's rotation has
+/// replaced. The cluster's certificates vouch for both sides.
+pub fn regain_access(machine: &Machine, member: Membership) -> Result<(), Failure> {
+    // A key that the user has given to `create` may have come without its public half.
+    machine_provision::generate_login_key(&machine.place)?;
+    target_through(machine, Some(member)).map(drop)
+}
+
+fn target_through(machine: &Machine, member: Option<Membership>) -> Result<Target, Failure> {
     let name = &machine.record.name;
     match machine.state(Duration::from_secs(5))? {
         State::Stopped => {
@@ -48,7 +60,7 @@ pub fn target(machine: &Machine) -> Result<Target, Failure> {
         host_key: None,
         limit: scaled(CONNECT),
     };
-    if let Some(member) = Membership::of(&machine.record) {
+    if let Some(member) = member {
         joined::login::prepare(machine, member, &target, &known_hosts, is_users_key)?;
     } else if foreign.is_some() && !machine_store::is_there(&known_hosts)? {
         pin(name, &target, &known_hosts)?;

@@ -144,7 +144,7 @@ pub const ROWS: &[Row] = &[
          POST updates/v1/pre-reboot updates/v1/steady-state access/audit join
          PUT updates/rejected/*").and_workers(),
     no_user(Api::Fleet, "register, renew the certificate and leave as a machine; get the images of its own tasks",
-        "GET /swarm-node/ready /swarm-node/cluster-images
+        "GET access/standing /swarm-node/ready /swarm-node/cluster-images
          POST join/renew /swarm-node/register /swarm-node/images /swarm-node/leave").and_workers(),
     no_user(Api::Fleet, "the secrets of another machine's tasks, and the files of its volumes; requests from managers to nodes",
         "GET /swarm-node/data/*/* /swarm-node/machine-images /swarm-node/machine-ports /swarm-node/**

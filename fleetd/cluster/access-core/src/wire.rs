@@ -45,6 +45,18 @@ impl FromStr for Token {
     }
 }
 
+/// The response to `GET standing`, by which a machine learns whether it is still a member.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct Standing {
+    pub is_removed: bool,
+    /// The ids of the members of the cluster's present store.
+    pub store_members: BTreeSet<u64>,
+    /// The ids of the removed users.
+    pub removed_users: BTreeSet<String>,
+}
+
 /// The body of `POST users`. The response is a [`Token`] as a JSON string.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]

@@ -108,7 +108,7 @@ impl Access {
         self.file.is_some()
     }
 
-    fn learn(&self, mut stored: Users) {
+    pub(crate) fn learn(&self, mut stored: Users) {
         self.users.send_if_modified(|own| {
             stored.merge(own);
             let is_new = stored != *own;

@@ -329,6 +329,8 @@ impl Api {
                 "this client's certificate has the organisational unit {}: it may only read",
                 fleet_join::READ_ONLY
             )),
+            // A removed machine may ask too. The answer opens nothing.
+            CertificateRole::Machine { .. } if reads && inside == "/access/standing" => Ok(()),
             CertificateRole::Machine { id, .. } => {
                 match self.registry.is_removed(id).await {
                     Ok(false) => {}

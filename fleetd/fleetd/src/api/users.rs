@@ -7,7 +7,7 @@ use std::time::Duration;
 use access_core::audit::{BATCH, Entry};
 use access_core::stacks::{FEATURE, Scope};
 use access_core::users::{User, Users, new_id};
-use access_core::wire::{Grant, LoginRequest, NewUser, Token};
+use access_core::wire::{Grant, LoginRequest, NewUser, Standing, Token};
 use fleet_join::{Authority, CertificateRole, READ_ONLY};
 use http::{Method, Request, StatusCode};
 use hyper::body::Incoming;
@@ -39,6 +39,7 @@ fn is_open_to(role: &CertificateRole, method: &Method, path: &str) -> bool {
     let is_machine = matches!(role, CertificateRole::Machine { .. });
     (method == Method::GET && (path.starts_with("removed/") || path == "features"))
         || (is_machine && method == Method::POST && path == "audit")
+        || (is_machine && method == Method::GET && path == "standing")
 }
 
 impl Api {
@@ -81,6 +82,7 @@ impl Api {
                 self.audit(client, &format!("rmachine: {}", read::<String>(&body)?), None);
                 Ok(empty(StatusCode::NO_CONTENT))
             }
+            ("GET", ["standing"]) => self.standing(client).await,
             ("GET", ["features"]) => Ok(json(&[FEATURE])),
             ("GET", ["kubernetes"]) => Ok(json(&kubernetes::is_installed())),
             _ => Err(api_error(StatusCode::NOT_FOUND, "")),
@@ -95,6 +97,19 @@ impl Api {
             authority.ok_or_else(|| unavailable(anyhow::anyhow!("this machine is not a manager")))?;
         let der = CertificateDer::from_pem_slice(authority.pair().cert.as_bytes()).map_err(unavailable)?;
         Ok((authority, access_core::digest(&der)))
+    }
+
+    /// Tells a machine whether it is still a member.
+    async fn standing(&self, client: &Role) -> Result<Reply, ApiError> {
+        let Role::Known(CertificateRole::Machine { id, .. }) = client else {
+            return Err(refused("only a machine can ask whether it is a member".into()));
+        };
+        let mut standing = Standing::default();
+        standing.is_removed = self.registry.is_removed(id).await.map_err(unavailable)?;
+        let members = self.registry.client().members().await.map_err(unavailable)?;
+        standing.store_members = members.iter().map(|member| member.id).collect();
+        standing.removed_users.clone_from(&self.access.users.borrow().removed);
+        Ok(json(&standing))
     }
 
     async fn list_users(&self) -> Result<Reply, ApiError> {

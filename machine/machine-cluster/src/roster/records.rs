@@ -38,6 +38,16 @@ const ENTRY: &str = "listed.json";
 pub(crate) const HOST_KEY: &str = "ssh_host_ed25519_key";
 const OUR_IMAGE: &str = "hostos";
 
+impl Entry {
+    /// Returns how the machine is reached with the cluster's certificates alone.
+    pub(crate) fn membership(&self, cluster: &MachineName) -> Membership {
+        let mut membership = Membership::new(cluster.clone(), self.id.clone(), self.member.address);
+        membership.serves_store = !self.member.worker;
+        membership.origin.clone_from(&self.origin);
+        membership
+    }
+}
+
 /// Returns the entries of a cluster's members. A new machine is described before it gets its request to join, so that
 /// any workstation can finish or remove it if its joining is interrupted.
 pub(super) fn describe_all(context: &Context, record: &Cluster) -> Entries {
@@ -300,9 +310,7 @@ fn enter(
         None => joined::name_for(context, record, &entry.name, id)?,
     };
     let Some(_lock) = try_lock(context, &name)? else { return Ok(None) };
-    let mut membership = Membership::new(record.name.clone(), entry.id.clone(), entry.member.address);
-    membership.serves_store = !entry.member.worker;
-    membership.origin.clone_from(&entry.origin);
+    let mut membership = entry.membership(&record.name);
     if !context.store.has(&name)? {
         joined::create(context, &name, &membership, entry.member.mac.is_some())?;
     }

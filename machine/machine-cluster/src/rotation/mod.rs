@@ -28,9 +28,12 @@ use machine_control::context::Context;
 use machine_control::failure::{self, Failure};
 use machine_control::machine::{Machine, locked};
 use machine_control::progress::Printer;
+use machine_control::ssh::{regain_access, shell};
+use machine_provision::Shell;
 use machine_types::MachineName;
 
 use crate::applications::{Applications, State};
+use crate::kv::eventually;
 use crate::roster::{self, Change, records};
 use crate::unfinished::{Command, Note};
 use crate::{cluster, detached, joined, keys, moved, quorum, turn};
@@ -121,11 +124,10 @@ impl Rotation<'_> {
                 .to_owned(),
         ];
         for name in record.members.keys() {
-            let log_in = || machine_control::ssh::shell(&Machine::load(self.context, name)?);
-            let shell = log_in().map_err(|failure| {
+            let shell = self.log_in(name).map_err(|failure| {
                 failure
                     .within(&format!("`{name}` would keep the old keys"))
-                    .hint(self.how_to_reach(name))
+                    .hint(format!("start it; if it is lost: `rmachine rm {name}`"))
                     .code(Failure::CHECK_FAILED)
             })?;
             kubernetes::check(name, &shell)?;
@@ -160,16 +162,18 @@ impl Rotation<'_> {
             .code(Failure::CHECK_FAILED))
     }
 
-    /// Says what to do about a member that does not let this workstation in.
-    fn how_to_reach(&self, name: &MachineName) -> String {
-        let cluster = self.cluster;
-        if matches!(Command::Rotate.note(self.context, cluster), Ok(Some(_))) {
-            return format!(
-                "another workstation has begun a rotation, which may have removed your ssh keys; finish it there, or \
-                 from a new storage path that logs in with a token from `rmachine cluster user add {cluster} NAME --role admin`"
-            );
-        }
-        format!("start it; if it is lost: `rmachine rm {name}`")
+    /// Opens a shell on a member, also if a colleague's unfinished rotation has removed this workstation's ssh key.
+    fn log_in(&self, name: &MachineName) -> Result<Shell, Failure> {
+        let machine = Machine::load(self.context, name)?;
+        shell(&machine).or_else(|failure| {
+            if !matches!(Command::Rotate.note(self.context, self.cluster), Ok(Some(_))) {
+                return Err(failure);
+            }
+            let member = self.entry(&machine)?.membership(self.cluster);
+            // The colleague's last step may have been to restart the engine.
+            eventually(self.context, ssh::LOGIN_TIMEOUT, || regain_access(&machine, member.clone()))?;
+            shell(&machine)
+        })
     }
 
     fn run(&self) -> Result<(), Failure> {

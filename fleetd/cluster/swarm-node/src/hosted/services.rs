@@ -61,9 +61,14 @@ pub async fn stop_store() -> Result<()> {
     systemctl("stop kv.service").await
 }
 
+/// Stops the member for good, and keeps its data.
+pub async fn disable_store() -> Result<()> {
+    systemctl("disable --now kv.service").await
+}
+
 /// Stops the member for good and deletes its data.
 pub async fn erase_store() -> Result<()> {
-    systemctl("disable --now kv.service").await?;
+    disable_store().await?;
     crate::state::remove(&crate::restore::pending::previous())?;
     crate::state::remove(Path::new(STORE))
 }

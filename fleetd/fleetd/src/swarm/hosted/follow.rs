@@ -16,6 +16,8 @@ use swarm_node::{Key, dial, voters};
 use tokio::sync::{mpsc, watch};
 
 use crate::config::Config;
+use crate::former_member;
+use crate::member::LeaseView;
 use crate::swarm::follow::Progress;
 use crate::swarm::{Node, Result};
 
@@ -64,6 +66,12 @@ impl Follower {
     pub(crate) fn find_stores(&self, node: &Node, tls: Tls) -> impl Future<Output = ()> + use<> {
         let client = node.membership.cluster.client().clone();
         super::moves::find_stores(client, tls, node.membership.setup.address.ip(), self.stores.clone())
+    }
+
+    /// Returns a task that asks the store's other members whether this machine was removed.
+    pub(crate) fn notice_removal(&self, node: &Node, lease: LeaseView) -> impl Future<Output = ()> + use<> {
+        let port = node.membership.setup.address.port();
+        former_member::notice(node.membership.api.clone(), self.stores.subscribe(), port, lease)
     }
 
     /// Runs until the machine gets a certificate for another role. The caller must then restart the session, because

@@ -7,7 +7,7 @@ use access_core::stacks::{Ports, Scope, Shared};
 use access_core::wire::Settings;
 use clap::{Args, Subcommand};
 use machine_cluster::users::{self, NewUser, Role, State};
-use machine_cluster::{cluster, detached};
+use machine_cluster::cluster;
 use machine_control::context::Context;
 use machine_control::failure::Failure;
 use machine_core::ports::{FLEET_PORT, KV_PORT};
@@ -195,12 +195,6 @@ fn remove(context: &Context, cluster: &MachineName, name: &str) -> Result<(), Fa
     users::remove(context, cluster, name)?;
     eprintln!("user `{name}` is removed");
     if listed.is_some_and(|user| user.role == Role::Admin && user.state != State::Invited) {
-        for former in detached::machines(context, cluster)? {
-            eprintln!(
-                "warning: the former member `{former}` still lets `{name}` in, and may have the cluster's keys, until \
-                 `rmachine cluster join {cluster} {former}` or `rmachine rm {former}`"
-            );
-        }
         eprintln!(
             "hint: an administrator keeps the keys of machines that it created, and could copy others; `rmachine cluster rotate {cluster}` replaces them"
         );

@@ -96,26 +96,21 @@ fn a_colleague_repeats_an_interrupted_restore_of_older_images() {
 fn former_managers_bring_back_neither_their_store_nor_old_keys() {
     let story = Story { machines: "a b c", prepare: |_| {}, ..RECOVER };
     let Some(cloud) = story.start() else { return };
+    cloud.ok("rmachine -s eve cluster login $(rmachine cluster user add prod eve --role admin)");
+    cloud.eventually("for host in b c; do rmachine -s eve ssh $host true; done");
     cloud.ok("cp -a .rmachine stolen; rmachine kill -f b c; rmachine cluster recover -f prod");
     cloud.prints("! rmachine cluster rotate -f prod", "former members would keep the old keys: b c");
-    cloud.ok("rmachine -s eve cluster login $(rmachine cluster user add prod eve --role admin)");
-    cloud.prints("rmachine cluster user rm prod eve", "the former member `b` still lets `eve` in");
 
-    cloud.ok("rmachine start b c; rmachine ssh b '! systemctl is-active kv.service'");
+    // Together they are a majority of the old store.
+    cloud.ok("rmachine start b c");
+    cloud.eventually("for host in b c; do rmachine ssh $host '! systemctl is-active kv.service'; done");
+    let has_key = "rmachine ssh b sudo grep rmachine-user=eve /root/.ssh/authorized_keys";
+    cloud.ok(&format!("{has_key}; rmachine cluster user rm prod eve"));
+    cloud.eventually(&format!("rmachine ssh b true; ! {has_key}"));
     cloud.eventually("rmachine status --cluster prod");
-    // This is how they boot when their provider starts them.
-    cloud.ok("for host in b c; do rmachine ssh $host sudo systemctl start kv fleet; done");
-    for path in [FIRST, SECOND] {
-        cloud.prints(
-            &format!("! rmachine -s {path} status --cluster prod"),
-            "former managers run the old store",
-        );
-    }
 
     cloud.ok("rmachine cluster join prod b c; rmachine -s stolen ssh b true");
     assert!(cloud.interrupt("-s second cluster rotate -f prod", Cut::interrupt_at("done-engine-")));
-    cloud.prints("! rmachine cluster rotate -f prod", "another workstation has begun a rotation");
-    cloud.ok("rmachine -s third cluster login $(rmachine cluster user add prod ann --role admin)");
-    cloud.eventually("for host in a b c; do rmachine -s third ssh $host true; done");
-    cloud.ok("rmachine -s third cluster rotate -f prod; ! rmachine -s stolen ssh b true");
+    cloud.ok("rmachine cluster rotate -f prod; rmachine ssh b true; ! rmachine -s stolen ssh b true");
+    cloud.eventually("docker $(rmachine config a) version; rmachine status --cluster prod");
 }

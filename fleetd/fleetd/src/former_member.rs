@@ -1,0 +1,85 @@
+//! Lets a machine notice that its cluster has gone on without it, as after a recovery while the machine was off.
+//!
+//! Its own store cannot tell it, because two former managers are a majority of the old one. The machine therefore asks
+//! the managers that are missing there. A former manager then stops its member for good, and keeps the data. A former
+//! member also goes on learning which users are removed, so that their ssh keys do not outlive them here.
+
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use access_core::users::Users;
+use access_core::wire::Standing;
+use anyhow::{Result, ensure};
+use http::StatusCode;
+use http_body_util::BodyExt as _;
+use swarm_node::hosted::{services, stores};
+use swarm_node::joining;
+use tokio::sync::watch;
+use tokio::time::timeout;
+
+use crate::api::Api;
+use crate::api::peer::PeerRequest;
+use crate::member::LeaseView;
+
+const QUERY_INTERVAL: Duration = Duration::from_secs(5);
+const QUERY_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Runs until it is cancelled. `managers` has the addresses of the store's other members, and `port` is their fleetd's.
+pub(crate) async fn notice(
+    api: Api,
+    managers: watch::Receiver<Vec<SocketAddr>>,
+    port: u16,
+    mut lease: LeaseView,
+) {
+    let mut has_stopped_store = false;
+    loop {
+        // A worker has no store of its own, so its lease proves that it is a member.
+        if !services::has_store() {
+            drop(lease.wait_for(Option::is_none).await);
+        }
+        let managers = managers.borrow().iter().map(|it| SocketAddr::new(it.ip(), port)).collect();
+        if !joining::is_pending()
+            && let Some(standing) = removal(&api, managers).await
+        {
+            let mut users = Users::default();
+            users.removed = standing.removed_users;
+            api.access.learn(users);
+            let is_outside = stores::own_member().is_some_and(|own| !standing.store_members.contains(&own));
+            if is_outside && !has_stopped_store {
+                tracing::warn!("the cluster has gone on without this manager: its member of the store stops");
+                let stopped = services::disable_store().await;
+                has_stopped_store =
+                    stopped.inspect_err(|error| tracing::warn!(%error, "it still runs")).is_ok();
+            }
+        }
+        tokio::time::sleep(QUERY_INTERVAL).await;
+    }
+}
+
+/// Asks the managers that are not registered in this machine's store. Returns an answer that says it was removed.
+async fn removal(api: &Api, mut managers: Vec<SocketAddr>) -> Option<Standing> {
+    if managers.is_empty() {
+        return None;
+    }
+    if let Ok(Ok(present)) = timeout(QUERY_TIMEOUT, api.registry.snapshot_of_machines()).await {
+        managers
+            .retain(|it| present.machines.values().all(|machine| machine.public_ip != it.ip().to_string()));
+    }
+    for manager in managers {
+        match timeout(QUERY_TIMEOUT, query(api, manager)).await {
+            Ok(Ok(standing)) if standing.is_removed => return Some(standing),
+            Ok(Err(error)) => tracing::debug!(%manager, %error, "no answer on this machine's membership"),
+            _ => {}
+        }
+    }
+    None
+}
+
+async fn query(api: &Api, manager: SocketAddr) -> Result<Standing> {
+    let identity = api.identity().ok_or_else(|| anyhow::anyhow!("this machine has no certificate"))?;
+    let (status, body) =
+        PeerRequest::get(&manager.to_string(), "/fleet/v1/access/standing").send(identity).await?;
+    ensure!(status == StatusCode::OK, "it answers {status}");
+    let Ok(body) = body.collect().await;
+    Ok(serde_json::from_slice(&body.to_bytes())?)
+}
