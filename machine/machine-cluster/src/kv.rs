@@ -349,6 +349,13 @@ impl Kv {
         Ok(answer.as_array().into_iter().flatten().filter_map(Value::as_str).map(str::to_owned).collect())
     }
 
+    /// Returns the units that are scheduled to a machine. Global units are not among them, since they do not move.
+    pub(crate) fn units_on(&self, id: &str) -> Result<Vec<String>, Failure> {
+        let units = self.fleet("/units")?;
+        let here = units["units"].as_array().into_iter().flatten().filter(|unit| unit["machineID"] == id);
+        Ok(here.filter_map(|unit| unit["name"].as_str().map(str::to_owned)).collect())
+    }
+
     /// Returns the health of one machine, through the first fleetd that answers.
     pub(crate) fn health_of(&self, id: Uuid) -> Result<Value, Failure> {
         Ok(self.call_fleet(Request::health(Some(&id.simple().to_string())))?)

@@ -8,11 +8,12 @@ use machine_control::confirm::Answer;
 use machine_control::context::Context;
 use machine_control::failure::Failure;
 use machine_control::machine::Machine;
+use machine_control::planner::{Approval, Plan};
 use machine_driver::Attachment;
 use machine_types::{MachineName, State};
 
 use crate::keys::MEMBER;
-use crate::membership::plan_departures;
+use crate::membership::{Departure, Purpose, add_departures};
 use crate::roster::records;
 use crate::{cluster, daemons, firewall, join, kubernetes, roles, roster, users};
 
@@ -20,17 +21,18 @@ const STATE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Removes machines from their clusters. The machines keep running.
 pub fn leave(context: &Context, machines: &[MachineName], answer: Answer) -> Result<ExitCode, Failure> {
-    leave_after(context, machines, answer, || Ok(()))
+    let mut plan = Plan::default();
+    let _turns = crate::turn::take_around(context, machines, "cluster leave")?;
+    let leaving = Leaving::plan(context, machines, answer, &mut plan)?;
+    if let Some(approval) = plan.approve(answer.into())? {
+        leaving.perform(context, &approval)?;
+        forget_others_machines(context, machines)?;
+    }
+    Ok(ExitCode::SUCCESS)
 }
 
-/// Removes machines as [`leave`] does. `prepare` runs after all checks, and before the machines are drained.
-pub fn leave_after(
-    context: &Context,
-    machines: &[MachineName],
-    answer: Answer,
-    prepare: impl FnOnce() -> Result<(), Failure>,
-) -> Result<ExitCode, Failure> {
-    take_out(context, machines, answer, prepare)?;
+/// Deletes the records of those machines that have left, and that another workstation created.
+pub fn forget_others_machines(context: &Context, machines: &[MachineName]) -> Result<(), Failure> {
     for name in machines {
         let _lock = context.lock(name)?;
         let machine = Machine::load(context, name)?;
@@ -48,53 +50,70 @@ pub fn leave_after(
             );
         }
     }
-    Ok(ExitCode::SUCCESS)
+    Ok(())
 }
 
-/// Removes machines from their clusters as [`leave_after`] does, but this workstation keeps the records of all of them.
-pub fn take_out(
-    context: &Context,
-    machines: &[MachineName],
-    answer: Answer,
-    prepare: impl FnOnce() -> Result<(), Failure>,
-) -> Result<(), Failure> {
-    let _turns = crate::turn::take_around(context, machines, "cluster leave")?;
-    let _keys = kubernetes::borrowed::keys_around(context, machines);
-    let mut clusters = Vec::new();
-    for name in machines {
-        let machine = Machine::load(context, name)?;
-        let cluster = roster::listing(context, name).map(|(cluster, _)| cluster);
-        let cluster = cluster.or(machine.record.host_options.cluster.clone());
-        clusters
-            .push((name, cluster.ok_or_else(|| Failure::new(format!("machine `{name}` is in no cluster")))?));
-        if !machine.capabilities().can_be_provisioned {
-            return Err(Failure::new(format!(
-                "`{name}` joined by itself, and is reached only as a member of its cluster"
-            ))
-            .hint(format!("`rmachine rm {name}` removes it")));
+/// Machines that are about to leave their clusters. The caller holds the clusters' locks.
+pub struct Leaving {
+    /// Each machine with its cluster.
+    clusters: Vec<(MachineName, MachineName)>,
+    departures: Vec<Departure>,
+    is_confirmed: bool,
+}
+
+impl Leaving {
+    /// Checks that the machines can leave, and adds the consequences to `plan`. Changes nothing.
+    pub fn plan(
+        context: &Context,
+        machines: &[MachineName],
+        answer: Answer,
+        plan: &mut Plan,
+    ) -> Result<Self, Failure> {
+        let mut clusters = Vec::new();
+        for name in machines {
+            let machine = Machine::load(context, name)?;
+            let cluster = roster::listing(context, name).map(|(cluster, _)| cluster);
+            let cluster = cluster.or(machine.record.host_options.cluster.clone());
+            let cluster =
+                cluster.ok_or_else(|| Failure::new(format!("machine `{name}` is in no cluster")))?;
+            if !machine.capabilities().can_be_provisioned {
+                return Err(Failure::new(format!(
+                    "`{name}` joined by itself, and is reached only as a member of its cluster"
+                ))
+                .hint(format!("`rmachine rm {name}` removes it")));
+            }
+            plan.step(format!("About to take {name} out of cluster `{cluster}`"));
+            clusters.push((name.clone(), cluster));
         }
+        let departures =
+            add_departures(context, cluster::all(context)?, machines, answer, Purpose::Leave, plan)?;
+        Ok(Self { clusters, departures, is_confirmed: answer == Answer::Yes })
     }
-    let departures = plan_departures(context, cluster::all(context)?, machines, answer)?;
-    prepare()?;
-    for departure in departures {
-        for name in departure.machines() {
-            roles::remember(context, departure.cluster(), &Machine::load(context, name)?)?;
+
+    /// Drains the machines, and takes them out. This workstation keeps the records of all of them.
+    pub fn perform(mut self, context: &Context, _: &Approval) -> Result<(), Failure> {
+        let machines = Vec::from_iter(self.clusters.iter().map(|(name, _)| name.clone()));
+        let _keys = kubernetes::borrowed::keys_around(context, &machines);
+        for departure in self.departures {
+            for name in departure.machines() {
+                roles::remember(context, departure.cluster(), &Machine::load(context, name)?)?;
+            }
+            departure.begin(context, self.is_confirmed)?;
+            for name in departure.machines() {
+                let _lock = context.lock(name)?;
+                departure.depart(context, name)?;
+                release(context, departure.cluster(), name, true)?;
+                self.clusters.retain(|(other, _)| other != name);
+            }
         }
-        departure.begin(context, answer == Answer::Yes)?;
-        for name in departure.machines() {
+        // The rest are former members, which a recovery or an interrupted command has taken out of the store.
+        for (name, cluster) in &self.clusters {
             let _lock = context.lock(name)?;
-            departure.depart(context, name)?;
-            release(context, departure.cluster(), name, true)?;
-            clusters.retain(|(other, _)| *other != name);
+            let state = Machine::load(context, name)?.state(STATE_TIMEOUT);
+            release(context, cluster, name, state.is_ok_and(|state| state == State::Running))?;
         }
+        Ok(())
     }
-    // The rest are former members, which a recovery or an interrupted command has taken out of the store.
-    for (name, cluster) in clusters {
-        let _lock = context.lock(name)?;
-        let state = Machine::load(context, name)?.state(STATE_TIMEOUT);
-        release(context, &cluster, name, state.is_ok_and(|state| state == State::Running))?;
-    }
-    Ok(())
 }
 
 /// Finishes the departure of a machine that is no longer a member. The caller holds the machine's lock.

@@ -6,7 +6,7 @@
 //! | the record, and the client of the members | [`cluster`], [`kv`] |
 //! | adding machines | [`plan`], [`member`], [`join`], [`joined`], [`discovery`] |
 //! | removing machines | [`membership`], [`removals`], [`leave`] |
-//! | taking a machine out of service | [`restart_lock`], [`upgrades`] |
+//! | taking a machine out of service | [`outage`], [`restart_lock`], [`upgrades`] |
 //! | several workstations | [`roster`], [`turn`], [`unfinished`] |
 //! | state | [`quorum`], [`health`], [`liveness`], [`roles`] |
 //! | certificates | [`keys`], [`authority`], [`applications`], [`hardening`], [`rotation`] |
@@ -47,6 +47,7 @@ mod members;
 pub mod membership;
 pub mod moved;
 mod older_images;
+pub mod outage;
 mod pages;
 pub mod plan;
 pub mod ports;

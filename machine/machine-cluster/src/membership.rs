@@ -11,11 +11,13 @@ use machine_control::confirm::{self, Answer};
 use machine_control::context::Context;
 use machine_control::failure::Failure;
 use machine_control::machine::Machine;
+use machine_control::planner::Plan;
 use machine_core::cluster::{Cluster, Member};
 use machine_types::{MachineName, State};
 
 use crate::kv::{Kv, KvMember, retry};
 use crate::older_images::drain::{self, Drained};
+use crate::outage::{Absence, Drains};
 use crate::quorum::observe;
 use crate::{backup, cluster, daemons, joined, kubernetes, moved, removals, roles, users};
 
@@ -138,42 +140,53 @@ pub fn plan_departures(
     names: &[MachineName],
     answer: Answer,
 ) -> Result<Vec<Departure>, Failure> {
-    plan(context, clusters, names, answer, Purpose::Leave)
+    let mut risks = Vec::new();
+    let departures = examine(context, clusters, names, answer, Purpose::Leave, &mut risks)?;
+    risks.into_iter().try_for_each(|risk| confirm::or_refuse(answer, risk))?;
+    Ok(departures)
 }
 
-/// Plans as [`plan_departures`] does, for machines that are deleted. Without a majority, a machine that runs is refused
-/// whatever the answer: nothing can tell which volumes it has, and a recovery may need its data.
-pub fn plan_deletions(
-    context: &Context,
-    clusters: Vec<Cluster>,
-    names: &[MachineName],
-    answer: Answer,
-) -> Result<Vec<Departure>, Failure> {
-    plan(context, clusters, names, answer, Purpose::Delete)
-}
-
-/// Plans as [`plan_departures`] does, for machines that are deleted even if their cluster loses its majority.
-pub fn plan_forced_departures(
-    context: &Context,
-    clusters: Vec<Cluster>,
-    names: &[MachineName],
-) -> Result<Vec<Departure>, Failure> {
-    plan(context, clusters, names, Answer::Yes, Purpose::ForceDeletion)
-}
-
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Purpose {
+/// Why machines leave their cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Purpose {
+    /// They keep running.
     Leave,
+    /// They are deleted. Without a majority, a machine that runs is refused whatever the answer: nothing can tell which
+    /// volumes it has, and a recovery may need its data.
     Delete,
+    /// They are deleted even if their cluster loses its majority.
     ForceDeletion,
 }
 
-fn plan(
+/// Finds the departures as [`plan_departures`] does, but adds to `plan` what needs confirmation.
+pub fn add_departures(
     context: &Context,
     clusters: Vec<Cluster>,
     names: &[MachineName],
     answer: Answer,
     purpose: Purpose,
+    plan: &mut Plan,
+) -> Result<Vec<Departure>, Failure> {
+    let mut risks = Vec::new();
+    let departures = examine(context, clusters, names, answer, purpose, &mut risks)?;
+    risks.into_iter().for_each(|risk| plan.risk(risk));
+    if purpose != Purpose::ForceDeletion {
+        for departure in departures.iter().filter(|it| !it.silently) {
+            // The cluster drains the machines itself, as a step of their removal.
+            Drains::plan(context, &departure.machines, Absence::Permanent, true, plan);
+        }
+    }
+    Ok(departures)
+}
+
+fn examine(
+    context: &Context,
+    clusters: Vec<Cluster>,
+    names: &[MachineName],
+    answer: Answer,
+    purpose: Purpose,
+    risks: &mut Vec<Failure>,
 ) -> Result<Vec<Departure>, Failure> {
     let force = purpose == Purpose::ForceDeletion;
     let mut departures = Vec::new();
@@ -221,14 +234,11 @@ fn plan(
                         format!("first run `rmachine start {down}`, or if that is lost, `rmachine rm {down}`")
                     }
                 };
-                Failure::new(format!("without {words} the kv of cluster `{}` has no majority", record.name)).hint(
-                    format!("{remedy}; after `rmachine rm -f {words}`, the cluster needs `rmachine cluster recover`"),
-                )
+                Failure::new(format!("without {words} the kv of cluster `{}` has no majority", record.name))
+                    .hint(remedy)
             } else {
-                Failure::new(format!("{quorum}: {words} cannot leave it")).hint(format!(
-                    "{}; `rmachine rm -f {words}` removes the machines anyway",
-                    moved::advice(context, &quorum)
-                ))
+                Failure::new(format!("{quorum}: {words} cannot leave it"))
+                    .hint(moved::advice(context, &quorum))
             };
             // With a majority, a confirmation would not help, because the store refuses such a removal.
             if quorum.has_majority() && !force
@@ -236,7 +246,8 @@ fn plan(
             {
                 return Err(refusal);
             }
-            confirm::or_refuse(answer, refusal)?;
+            let hint = format!("{}\nhint: `--yes` goes ahead without the store", refusal.hint);
+            risks.push(refusal.hint(hint));
         }
         let last_copy = if all_voters_go { newest } else { None };
         if last_copy.is_some() {
@@ -246,7 +257,7 @@ fn plan(
             ));
             let hint =
                 "first promote a worker with `docker node promote`; `-y` goes ahead, and saves a backup";
-            confirm::or_refuse(answer, question.hint(hint))?;
+            risks.push(question.hint(hint));
         }
         let silently = all_voters_go || !quorum.has_majority();
         departures.push(Departure {

@@ -1,4 +1,4 @@
-//! Checks whether a cluster's store has a quorum, and asks for confirmation before a command would break it. The rules
+//! Checks whether a cluster's store has a quorum, and whether a command would break it. The rules
 //! are in `machine_core::quorum`.
 
 use std::collections::BTreeMap;
@@ -13,6 +13,7 @@ use machine_core::quorum::{Quorum, Voter};
 use machine_types::MachineName;
 
 use crate::kv::{Kv, KvMember, KvStatus, eventually};
+use crate::outage::Absence;
 use crate::routing::Network;
 use crate::{authority, cluster};
 
@@ -146,6 +147,18 @@ pub fn in_turns(
     verb: &str,
     work: impl Fn(&MachineName) -> Result<(), Failure> + Sync,
 ) -> Result<std::process::ExitCode, Failure> {
+    for risk in risks(context, names, Absence::Brief, verb)? {
+        confirm::or_refuse(answer, risk)?;
+    }
+    take_turns(context, names, work)
+}
+
+/// Applies `work` as [`in_turns`] does, for a caller whose plan has had the [`risks`].
+pub fn take_turns(
+    context: &Context,
+    names: &[MachineName],
+    work: impl Fn(&MachineName) -> Result<(), Failure> + Sync,
+) -> Result<std::process::ExitCode, Failure> {
     let mut turns: Vec<(Option<MachineName>, Vec<MachineName>)> = Vec::new();
     let mut serving: BTreeMap<MachineName, MachineName> = BTreeMap::new();
     for (cluster, machines) in by_cluster(context, names)? {
@@ -164,9 +177,6 @@ pub fn in_turns(
             turns.push((Some(quorum.cluster.clone()), quorum.removal_order(&machines)));
             continue;
         }
-        if quorum.stopping_ends_it(&machines) {
-            confirm_loss_of_majority(&quorum, &machines, answer, verb)?;
-        }
         turns.extend(machines.into_iter().map(|name| (None, vec![name])));
     }
     each(&turns, |(cluster, names)| {
@@ -183,21 +193,29 @@ pub fn in_turns(
     })
 }
 
-/// Asks for confirmation where [`in_turns`] would, for machines that their cluster restarts one at a time.
-pub fn confirm_turns(
+/// Returns a refusal for each cluster whose other members would lose their majority while these machines are down.
+pub fn risks(
     context: &Context,
     names: &[MachineName],
-    answer: Answer,
+    absence: Absence,
     verb: &str,
-) -> Result<(), Failure> {
+) -> Result<Vec<Failure>, Failure> {
+    let mut risks = Vec::new();
     for (cluster, machines) in by_cluster(context, names)? {
         let Some(record) = cluster else { continue };
         let quorum = observe(context, &record)?.quorum;
-        if !can_take_turns(&quorum, &machines) && quorum.stopping_ends_it(&machines) {
-            confirm_loss_of_majority(&quorum, &machines, answer, verb)?;
+        let takes_turns = absence == Absence::Brief && can_take_turns(&quorum, &machines);
+        if !takes_turns && quorum.stopping_ends_it(&machines) {
+            risks.push(loss_of_majority(&quorum, &machines, verb));
         }
     }
-    Ok(())
+    Ok(risks)
+}
+
+/// Returns whether a majority of the voters serves while these machines are down.
+pub fn can_spare(quorum: &Quorum, down: &[MachineName]) -> bool {
+    let stays = |voter: &&Voter| voter.serves && !voter.machine.as_ref().is_some_and(|it| down.contains(it));
+    quorum.voters.iter().filter(stays).count() >= quorum.needed()
 }
 
 /// Returns whether there are several machines, and the store keeps its majority while any one of them is stopped.
@@ -213,22 +231,11 @@ pub fn confirm_stop(
     answer: Answer,
     verb: &str,
 ) -> Result<(), Failure> {
-    for (cluster, machines) in by_cluster(context, names)? {
-        let Some(record) = cluster else { continue };
-        let quorum = observe(context, &record)?.quorum;
-        if quorum.stopping_ends_it(&machines) {
-            confirm_loss_of_majority(&quorum, &machines, answer, verb)?;
-        }
-    }
-    Ok(())
+    let risks = risks(context, names, Absence::Lasting, verb)?;
+    risks.into_iter().try_for_each(|risk| confirm::or_refuse(answer, risk))
 }
 
-fn confirm_loss_of_majority(
-    quorum: &Quorum,
-    machines: &[MachineName],
-    answer: Answer,
-    verb: &str,
-) -> Result<(), Failure> {
+fn loss_of_majority(quorum: &Quorum, machines: &[MachineName], verb: &str) -> Failure {
     let names: Vec<&str> = machines.iter().map(MachineName::as_str).collect();
     let serving = quorum.serving();
     let voters = quorum.voters.len();
@@ -238,12 +245,13 @@ fn confirm_loss_of_majority(
         names.join(", "),
         quorum.cluster
     );
-    let hint = format!(
-        "`rmachine {verb} -f {}` does it anyway; `rmachine cluster stop {}` stops the whole cluster",
-        names.join(" "),
-        quorum.cluster
-    );
-    confirm::or_refuse(answer, Failure::new(what).hint(hint))
+    let down = Vec::from_iter(quorum.silent().into_iter().filter(|name| !machines.contains(name)));
+    let safe_way = if down.is_empty() {
+        format!("`rmachine cluster stop {}` stops the whole cluster", quorum.cluster)
+    } else {
+        format!("first run `rmachine start {}`", Vec::from_iter(down.iter().map(|it| it.as_str())).join(" "))
+    };
+    Failure::new(what).hint(format!("{safe_way}; `rmachine {verb} -f {}` does it anyway", names.join(" ")))
 }
 
 /// Groups the machines by cluster. A machine is grouped under `None` if it has no cluster record or is its cluster's

@@ -7,10 +7,11 @@
 use std::process::ExitCode;
 use std::time::Duration;
 
-use machine_control::confirm::{self, Answer};
+use machine_control::confirm::Answer;
 use machine_control::context::Context;
 use machine_control::failure::{self, Failure};
 use machine_control::machine::{Machine, READY_LIMIT, locked};
+use machine_control::planner::{Consent, Plan};
 use machine_control::progress::Printer;
 use machine_control::ssh;
 use machine_core::cluster::{Cluster, Member};
@@ -44,7 +45,7 @@ pub fn recover(
     answer: Answer,
     start: Start,
 ) -> Result<ExitCode, Failure> {
-    recover_from(context, name, Some(from), answer, start)
+    recover_from(context, name, Some(from), answer.into(), start)
 }
 
 /// Recovers a cluster as [`recover`] does. Without `from`, the running manager with the newest data is chosen.
@@ -52,7 +53,7 @@ pub fn recover_from(
     context: &Context,
     name: &MachineName,
     from: Option<&MachineName>,
-    answer: Answer,
+    consent: Consent,
     start: Start,
 ) -> Result<ExitCode, Failure> {
     let record = cluster::load(context, name)?;
@@ -68,18 +69,25 @@ pub fn recover_from(
                 "replace a lost machine with `rmachine rm NAME` and `rmachine create --cluster CLUSTER NAME`",
             ));
         };
+        let mut plan = Plan::default();
+        plan.step(format!("About to finish the recovery of cluster `{name}`"));
+        if plan.approve(consent)?.is_none() {
+            return Ok(ExitCode::SUCCESS);
+        }
         Printer::new(name).step("finishing its recovery");
         return finish(context, name, &note);
     }
     let mut managers = record.clone();
     let demoted = roles::demoted(context, &record);
     managers.members.retain(|name, member| !member.worker && !demoted.contains(name));
-    let named_lock = from.map(|from| {
+    let mut named_lock = None;
+    if let Some(from) = from {
         check_member(&managers, from)?;
-        confirm_loss(&managers, &quorum, from, answer)?;
-        start_survivor(context, from, start)
-    });
-    let named_lock = named_lock.transpose()?;
+        if plan(&managers, &quorum, from).approve(consent)?.is_none() {
+            return Ok(ExitCode::SUCCESS);
+        }
+        named_lock = Some(start_survivor(context, from, start)?);
+    }
     let survivors = Survivors::find(context, &record, &managers, from)
         .map_err(|failure| failure.within(&format!("cluster `{name}` is not recovered")))?;
     // A worker that is off could not report its role.
@@ -90,7 +98,9 @@ pub fn recover_from(
     let _lock = match named_lock {
         Some(lock) => lock,
         None => {
-            confirm_loss(&managers, &quorum, survivors.chosen.name(), answer)?;
+            if plan(&managers, &quorum, survivors.chosen.name()).approve(consent)?.is_none() {
+                return Ok(ExitCode::SUCCESS);
+            }
             context.lock(survivors.chosen.name())?
         }
     };
@@ -124,12 +134,7 @@ fn start_survivor(context: &Context, name: &MachineName, start: Start) -> Result
     Ok(lock)
 }
 
-fn confirm_loss(
-    managers: &Cluster,
-    quorum: &Quorum,
-    from: &MachineName,
-    answer: Answer,
-) -> Result<(), Failure> {
+fn plan(managers: &Cluster, quorum: &Quorum, from: &MachineName) -> Plan {
     let name = &managers.name;
     let others: Vec<&str> =
         managers.members.keys().filter(|it| *it != from).map(MachineName::as_str).collect();
@@ -141,7 +146,10 @@ fn confirm_loss(
         "{}; to recover in any case: `rmachine cluster recover {name} --from {from} -f`",
         quorum.advice().split(';').next().unwrap_or_default()
     );
-    confirm::or_refuse(answer, Failure::new(what).hint(hint))
+    let mut plan = Plan::default();
+    plan.step(format!("About to recover cluster `{name}` from {from}"));
+    plan.risk(Failure::new(what).hint(hint));
+    plan
 }
 
 /// What the machines that still run have.
@@ -283,7 +291,7 @@ fn finish(context: &Context, name: &MachineName, note: &Note) -> Result<ExitCode
     if !left.is_empty() {
         eprintln!("hint: add those that still start with `rmachine cluster join {name} {}`", left.join(" "));
         eprintln!(
-            "hint: `rmachine cluster rm -f {name}` removes them too, except after `rmachine cluster leave NAME`"
+            "hint: they keep their data until `rmachine rm` or `rmachine cluster rm --destroy {name}` deletes them"
         );
     }
     Ok(ExitCode::SUCCESS)

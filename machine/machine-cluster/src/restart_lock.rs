@@ -78,6 +78,12 @@ impl RestartLock {
         Ok(self.overview()?.holders.iter().any(|holder| holder.client.id == self.id))
     }
 
+    /// Returns the name of another machine that holds the lock.
+    pub(crate) fn other_holder(&self) -> Option<String> {
+        let holders = self.overview().ok()?.holders;
+        holders.into_iter().find(|holder| holder.client.id != self.id).map(|holder| holder.name)
+    }
+
     /// Waits until the machine has the lock and is drained. After a failure it neither holds the lock nor is drained.
     pub fn take(&self, context: &Context, printer: &Printer, limit: Duration) -> Result<(), Failure> {
         wait(context, printer, limit.max(LOCK_TIMEOUT), || self.try_take()).inspect_err(|_| self.abandon())

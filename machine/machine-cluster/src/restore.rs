@@ -5,10 +5,11 @@ use std::path::Path;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use machine_control::confirm::{self, Answer};
+use machine_control::confirm::Answer;
 use machine_control::context::Context;
 use machine_control::failure::Failure;
 use machine_control::machine::{Machine, locked};
+use machine_control::planner::{Consent, Plan};
 use machine_control::progress::Printer;
 use machine_control::ssh;
 use machine_core::cluster::Cluster;
@@ -52,6 +53,16 @@ pub fn restore_fetched(
     backup: &Fetched,
     answer: Answer,
 ) -> Result<ExitCode, Failure> {
+    restore_with(context, name, backup, answer.into())
+}
+
+/// Restores a cluster's store as [`restore_fetched`] does, or only prints the plan.
+pub fn restore_with(
+    context: &Context,
+    name: &MachineName,
+    backup: &Fetched,
+    consent: Consent,
+) -> Result<ExitCode, Failure> {
     let Fetched { origin, arguments, .. } = backup;
     let record = cluster::load(context, name)?;
     let kubernetes = kubernetes::backup::check(context, name, backup)?;
@@ -85,7 +96,13 @@ pub fn restore_fetched(
         "the keys, units and services of cluster `{name}` are set back to {origin}{also}"
     ));
     let hint = format!("to go ahead: `rmachine cluster restore {name} {arguments} -f`");
-    confirm::or_refuse(answer, question.hint(hint))?;
+    let mut plan = Plan::default();
+    plan.step(format!("About to restore cluster `{name}`"));
+    plan.step("Its store stops for a moment, and this workstation keeps a copy of the present data");
+    plan.risk(question.hint(hint));
+    if plan.approve(consent)?.is_none() {
+        return Ok(ExitCode::SUCCESS);
+    }
     replace(context, &record, &observation, machines, absent, backup, kubernetes.as_ref())?;
     drop(locks);
     if replaces_kubernetes {
@@ -121,7 +138,7 @@ pub fn is_unfinished(context: &Context, name: &MachineName) -> bool {
 fn running(context: &Context, name: &MachineName) -> Result<(Machine, Lock), Failure> {
     let absent = || {
         Failure::new(format!("`{name}` has a member of the store, and does not run"))
-            .hint(format!("`rmachine start {name}`; if it is lost: `rmachine rm -f {name}`"))
+            .hint(format!("`rmachine start {name}`; if it is lost: `rmachine rm {name}`"))
     };
     if !context.store.has(name)? {
         return Err(absent());

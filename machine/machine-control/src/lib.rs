@@ -25,6 +25,7 @@ mod interrupt;
 pub mod joined;
 pub mod keys;
 pub mod machine;
+pub mod planner;
 pub mod progress;
 pub mod ssh;
 pub mod tasks;

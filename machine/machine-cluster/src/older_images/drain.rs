@@ -145,7 +145,7 @@ fn wait_for_workloads(context: &Context, kv: &Kv, leaving: &Leaving) -> Result<(
         let progress = wait(context, &leaving.printer, limit, || {
             let tasks = kv.tasks_on(&leaving.id)?;
             let limit = if tasks.is_empty() { UNIT_LIMIT } else { TASK_LIMIT };
-            let left = [units_on(kv, &leaving.id)?, tasks].concat();
+            let left = [kv.units_on(&leaving.id)?, tasks].concat();
             if left.len() < remaining {
                 return Ok((left.len(), limit));
             }
@@ -156,11 +156,4 @@ fn wait_for_workloads(context: &Context, kv: &Kv, leaving: &Leaving) -> Result<(
             progress.map_err(|it| it.within(&format!("what runs on `{name}` stops without moving first")))?;
     }
     Ok(())
-}
-
-/// Returns the units that are scheduled to a machine. Global units are not among them, since they do not move.
-fn units_on(kv: &Kv, id: &str) -> Result<Vec<String>, Failure> {
-    let units = kv.fleet("/units")?;
-    let here = units["units"].as_array().into_iter().flatten().filter(|unit| unit["machineID"] == id);
-    Ok(here.filter_map(|unit| unit["name"].as_str().map(str::to_owned)).collect())
 }

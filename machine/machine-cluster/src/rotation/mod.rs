@@ -23,10 +23,11 @@ use std::time::Duration;
 
 pub use hand_over::hand_over;
 use journal::Journal;
-use machine_control::confirm::{self, Answer};
+use machine_control::confirm::Answer;
 use machine_control::context::Context;
 use machine_control::failure::{self, Failure};
 use machine_control::machine::{Machine, locked};
+use machine_control::planner::{Consent, Plan};
 use machine_control::progress::Printer;
 use machine_control::ssh::{regain_access, shell};
 use machine_provision::Shell;
@@ -58,9 +59,19 @@ pub fn rotate(
     answer: Answer,
     limit: Duration,
 ) -> Result<(), Failure> {
+    rotate_with(context, cluster, answer.into(), limit)
+}
+
+/// Rotates as [`rotate`] does, or only prints the plan.
+pub fn rotate_with(
+    context: &Context,
+    cluster: &MachineName,
+    consent: Consent,
+    limit: Duration,
+) -> Result<(), Failure> {
     cluster::load(context, cluster)?;
     moved::follow_cluster(context, cluster);
-    let _turn = turn::take(context, cluster, "cluster rotate")?;
+    let _turn = if consent.is_dry_run { None } else { Some(turn::take(context, cluster, "cluster rotate")?) };
     let _queue = context.store.lock_joins(cluster, MEMBERS_TIMEOUT, &|| false)?;
     joined::refresh_cluster(context, cluster, MEMBERS_TIMEOUT);
     let rotation = Rotation {
@@ -77,18 +88,24 @@ pub fn rotate(
         rotation.journal.remove()?;
     }
     // The journal of release 0.5.0 does not say under which CA it was begun until it replaces that CA.
-    if !known_cas(&rotation.journal).is_empty() {
-        rotation.printer.step("continuing its rotation");
-    } else {
+    let is_begun = !known_cas(&rotation.journal).is_empty();
+    let mut plan = Plan::default();
+    plan.step(format!(
+        "About to replace the keys of cluster `{cluster}`; its engines restart, and containers keep running"
+    ));
+    if !is_begun {
         let losses = rotation.check().map_err(|failure| failure.within("no key was replaced"))?;
         let question = Failure::new(format!(
             "replacing all keys of cluster `{cluster}` locks out {}",
             losses.join("; ")
         ));
-        confirm::or_refuse(
-            answer,
-            question.hint(format!("to go ahead: `rmachine cluster rotate {cluster} -f`")),
-        )?;
+        plan.risk(question.hint(format!("to go ahead: `rmachine cluster rotate {cluster} -f`")));
+    }
+    if plan.approve(consent)?.is_none() {
+        return Ok(());
+    }
+    if is_begun {
+        rotation.printer.step("continuing its rotation");
     }
     rotation.run().map_err(|failure| {
         let again = format!("`rmachine cluster rotate {cluster}` continues from here");

@@ -30,9 +30,9 @@ use clap::Args;
 use input::Input;
 use machine_cluster::users::Role;
 use machine_cluster::{cluster, kubernetes, moved, quorum, turn};
-use machine_control::confirm::ask;
 use machine_control::context::{Context, variable};
 use machine_control::failure::Failure;
+use machine_control::planner::{self, Consent};
 use machine_types::MachineName;
 use volumes::Consequences;
 
@@ -164,12 +164,14 @@ fn converge(run: &Run<'_>) -> Result<ExitCode, Failure> {
         print(run, &plan, &volumes, &stacks, observed.machines.is_empty());
         volumes.check(run)?;
         stacks.check()?;
-        if args.dry_run {
-            return exit_code(run, plan.notes.iter().any(Note::is_problem));
+        if !args.dry_run {
+            checks::before_plan(run, &plan)?;
         }
-        checks::before_plan(run, &plan)?;
-        if !args.yes && !ask("Apply this plan?")? {
-            return Err(Failure::new("the plan was not applied").hint("`--yes` skips the question"));
+        let mut question = planner::Plan::default();
+        let declined = Failure::new("the plan was not applied").hint("`--yes` skips the question");
+        question.always_ask("Apply this plan?", declined);
+        if question.approve(Consent::new(args.yes, args.dry_run))?.is_none() {
+            return exit_code(run, plan.notes.iter().any(Note::is_problem));
         }
         steps::perform(run, &plan, &volumes, observed.voters - observed.serving)?;
         done.extend(plan.steps);

@@ -26,7 +26,7 @@ use machine_control::context::Context;
 use machine_control::failure::Failure;
 use machine_types::MachineName;
 
-use crate::commands::force::Force;
+use crate::commands::force::Planned;
 use crate::kubernetes_flags;
 use crate::start::bring_up;
 use crate::table::align;
@@ -77,7 +77,7 @@ enum Action {
     /// Start all stopped machines of a cluster
     Start(power::Start),
     /// Shut down all machines of a cluster
-    Stop(Name),
+    Stop(power::Stop),
     /// Recover a cluster that lost quorum, using one machine's data
     Recover(Recover),
     /// Save the keys, units and services of a cluster to a file
@@ -161,7 +161,7 @@ struct Recover {
     #[arg(long, value_name = "MACHINE")]
     from: Option<MachineName>,
     #[command(flatten)]
-    force: Force,
+    planned: Planned,
 }
 
 #[derive(Debug, Args)]
@@ -172,7 +172,7 @@ struct Rotate {
     #[arg(long, default_value_t = kubernetes::setup::STEP_TIMEOUT.as_secs(), value_name = "SECONDS")]
     timeout: u64,
     #[command(flatten)]
-    force: Force,
+    planned: Planned,
 }
 
 impl Action {
@@ -182,8 +182,8 @@ impl Action {
         match self {
             Self::Join(args) => Some((&args.name, "cluster join")),
             Self::Kubernetes(args) => Some((&args.name, "cluster kubernetes")),
-            Self::Recover(args) => Some((&args.name, "cluster recover")),
-            Self::Restore(args) => Some((&args.name, "cluster restore")),
+            Self::Recover(args) if !args.planned.dry_run => Some((&args.name, "cluster recover")),
+            Self::Restore(args) if !args.planned.dry_run => Some((&args.name, "cluster restore")),
             _ => None,
         }
     }
@@ -232,16 +232,16 @@ pub(crate) fn run(context: &Context, args: &ClusterArgs) -> Result<ExitCode, Fai
         }
         Action::Leave(args) => leave::run(context, args),
         Action::Start(args) => power::start(context, args),
-        Action::Stop(args) => power::stop(context, &args.name),
+        Action::Stop(args) => power::stop(context, args),
         Action::Recover(args) => {
-            recover::recover_from(context, &args.name, args.from.as_ref(), args.force.answer(), bring_up)
+            recover::recover_from(context, &args.name, args.from.as_ref(), args.planned.consent(), bring_up)
         }
         Action::Backup(args) => backup::backup(context, args),
         Action::Backups(args) => backups::run(context, args),
         Action::Restore(args) => restore::run(context, args),
         Action::Rotate(args) => {
             let limit = Duration::from_secs(args.timeout);
-            machine_cluster::rotation::rotate(context, &args.name, args.force.answer(), limit)?;
+            machine_cluster::rotation::rotate_with(context, &args.name, args.planned.consent(), limit)?;
             Ok(ExitCode::SUCCESS)
         }
         Action::Harden(args) => {

@@ -56,6 +56,7 @@ use std::process::ExitCode;
 
 use machine_cluster::kubernetes::forwarder;
 use machine_cluster::switch;
+use machine_control::confirm::Answer;
 use machine_control::context::Context;
 use machine_control::failure::Failure;
 use machine_control::joined::relay;
@@ -93,7 +94,10 @@ commands! {
     /// Start the machines that `set --autostart` marked
     #[command(hide = true)]
     Autostart(background::Autostart) => |context, args| {
-        if args.stop { power::stop_all(context, &autostart::running(context)) } else { autostart::start(context) }
+        if !args.stop {
+            return autostart::start(context);
+        }
+        power::stop_whole(context, &autostart::running(context), Answer::Yes.into())
     },
     /// Create a copy of a machine, with its data
     Clone(clone::Clone) => clone::run,

@@ -4,7 +4,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::Args;
-use machine_cluster::quorum::confirm_stop;
+use machine_cluster::outage::Absence;
 use machine_control::context::Context;
 use machine_control::failure::Failure;
 use machine_control::machine::{READY_LIMIT, all_known, locked};
@@ -12,8 +12,9 @@ use machine_control::progress::Printer;
 use machine_control::tasks::each;
 use machine_types::{MachineName, State};
 
-use crate::commands::force::Force;
+use crate::commands::force::Planned;
 use crate::commands::power::already;
+use crate::commands::power::plan::Outage;
 
 /// Flags of `pause`.
 #[derive(Debug, Args)]
@@ -22,14 +23,17 @@ pub(crate) struct Pause {
     #[arg(value_name = "NAME")]
     names: Vec<String>,
     #[command(flatten)]
-    force: Force,
+    planned: Planned,
 }
 
 const STATE_LIMIT: Duration = Duration::from_secs(10);
 
 pub(crate) fn pause(context: &Context, args: &Pause) -> Result<ExitCode, Failure> {
     let names = all_known(context, &args.names)?;
-    confirm_stop(context, &names, args.force.answer(), "pause")?;
+    let outage = Outage { verb: "pause", absence: Absence::Lasting, may_drain: false, keeps_memory: true };
+    if outage.plan(context, &names)?.0.approve(args.planned.consent())?.is_none() {
+        return Ok(ExitCode::SUCCESS);
+    }
     each(&names, |name| {
         let (mut machine, _lock) = locked(context, name)?;
         match machine.state(STATE_LIMIT)? {

@@ -1,24 +1,28 @@
 //! The commands that turn machines on and off: `start`, `stop`, `restart` and `kill`.
 
+pub(crate) mod plan;
+
 use std::collections::BTreeSet;
 use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::Args;
-use machine_cluster::quorum::{confirm_stop, in_turns};
+use machine_cluster::outage::{Absence, Drains};
+use machine_cluster::quorum::take_turns;
 use machine_cluster::{moved, roster, switch};
-use machine_control::confirm::Answer;
 use machine_control::context::Context;
 use machine_control::failure::{self, Failure};
 use machine_control::joined::provider;
 use machine_control::machine::{Machine, READY_LIMIT, all_known, locked};
+use machine_control::planner::{Approval, Consent};
 use machine_control::progress::{Printer, Silent};
 use machine_control::tasks::each;
 use machine_control::{address, diagnosis, drivers};
 use machine_types::{MachineName, State};
 use machine_workstation::socket;
 
-use crate::commands::force::Force;
+use self::plan::Outage;
+use crate::commands::force::Planned;
 use crate::start::{bring_up, tie_to_login};
 
 const STATE_LIMIT: Duration = Duration::from_secs(10);
@@ -42,7 +46,7 @@ pub(crate) struct Restart {
     #[command(flatten)]
     power: Power,
     #[command(flatten)]
-    force: Force,
+    planned: Planned,
 }
 
 /// Flags of `stop` and `kill`.
@@ -52,7 +56,7 @@ pub(crate) struct Stop {
     #[arg(value_name = "NAME")]
     names: Vec<String>,
     #[command(flatten)]
-    force: Force,
+    planned: Planned,
 }
 
 pub(crate) fn start(context: &Context, args: &Power) -> Result<ExitCode, Failure> {
@@ -134,28 +138,37 @@ pub(crate) fn lost_its_switch(context: &Context, machine: &Machine) -> bool {
 pub(crate) fn restart(context: &Context, args: &Restart) -> Result<ExitCode, Failure> {
     scaled_timeout::set(Duration::from_secs(args.power.timeout));
     let names = all_known(context, &args.power.names)?;
-    restart_all(context, &names, args.force.answer(), Duration::from_secs(args.power.timeout))
+    let limit = Duration::from_secs(args.power.timeout);
+    restart_all(context, &names, args.planned.consent(), !args.planned.is_forced(), limit)
 }
 
 /// Restarts these machines. Members of the same cluster are restarted one at a time.
 pub(crate) fn restart_all(
     context: &Context,
     names: &[MachineName],
-    answer: Answer,
+    consent: Consent,
+    may_drain: bool,
     limit: Duration,
 ) -> Result<ExitCode, Failure> {
-    in_turns(context, names, answer, "restart", |name| {
+    let outage = Outage { verb: "restart", absence: Absence::Brief, may_drain, keeps_memory: false };
+    let (plan, drains) = outage.plan(context, names)?;
+    if plan.approve(consent)?.is_none() {
+        return Ok(ExitCode::SUCCESS);
+    }
+    take_turns(context, names, |name| {
         let (mut machine, _lock) = locked(context, name)?;
         let printer = Printer::new(name);
         let url = machine.driver.engine_url();
-        printer.step("restarting");
-        tie_to_login(&machine);
-        switch::ensure_for(context, &machine)?;
-        if machine.state(STATE_LIMIT)? != State::Stopped {
-            crate::start::refresh_settings(context, &machine, &Silent)?;
-            machine.drive(context, &printer, limit, |driver, session| driver.restart(session))?;
-        }
-        bring_up(context, &mut machine, &printer, limit)?;
+        drains.around(context, &mut machine, Absence::Brief, limit, |machine| {
+            printer.step("restarting");
+            tie_to_login(machine);
+            switch::ensure_for(context, machine)?;
+            if machine.state(STATE_LIMIT)? != State::Stopped {
+                crate::start::refresh_settings(context, machine, &Silent)?;
+                machine.drive(context, &printer, limit, |driver, session| driver.restart(session))?;
+            }
+            bring_up(context, machine, &printer, limit)
+        })?;
         printer.step("restarted");
         note_new_url(&machine, url.as_deref());
         Ok(())
@@ -164,28 +177,61 @@ pub(crate) fn restart_all(
 
 pub(crate) fn stop(context: &Context, args: &Stop) -> Result<ExitCode, Failure> {
     let names = all_known(context, &args.names)?;
-    confirm_stop(context, &names, args.force.answer(), "stop")?;
-    stop_all(context, &names)
+    stop_all(context, &names, args.planned.consent(), !args.planned.is_forced())
 }
 
-/// Stops these machines in an orderly way, all at once.
-pub(crate) fn stop_all(context: &Context, names: &[MachineName]) -> Result<ExitCode, Failure> {
-    each(names, |name| {
-        let (mut machine, _lock) = locked(context, name)?;
-        if machine.state(STATE_LIMIT)? == State::Stopped {
-            return Err(already(name, "stopped"));
-        }
-        let printer = Printer::new(name);
+/// Stops these machines in an orderly way.
+pub(crate) fn stop_all(
+    context: &Context,
+    names: &[MachineName],
+    consent: Consent,
+    may_drain: bool,
+) -> Result<ExitCode, Failure> {
+    let outage = Outage { verb: "stop", absence: Absence::Lasting, may_drain, keeps_memory: false };
+    let (plan, drains) = outage.plan(context, names)?;
+    let Some(approval) = plan.approve(consent)? else { return Ok(ExitCode::SUCCESS) };
+    let stop = |name: &MachineName| stop_one(context, name, &drains, &approval);
+    if drains.is_empty() {
+        return each(names, stop);
+    }
+    // A cluster drains one machine at a time.
+    Failure::join(names.iter().filter_map(|name| stop(name).err()).collect())
+        .map_or(Ok(ExitCode::SUCCESS), Err)
+}
+
+/// Stops whole clusters, or all that runs on the workstation. No machine stays that needs a majority or takes a task.
+pub(crate) fn stop_whole(
+    context: &Context,
+    names: &[MachineName],
+    consent: Consent,
+) -> Result<ExitCode, Failure> {
+    let outage = Outage { verb: "stop", absence: Absence::Lasting, may_drain: false, keeps_memory: false };
+    let Some(approval) = outage.plan_of_machines(context, names).approve(consent)? else {
+        return Ok(ExitCode::SUCCESS);
+    };
+    each(names, |name| stop_one(context, name, &Drains::default(), &approval))
+}
+
+fn stop_one(context: &Context, name: &MachineName, drains: &Drains, _: &Approval) -> Result<(), Failure> {
+    let (mut machine, _lock) = locked(context, name)?;
+    if machine.state(STATE_LIMIT)? == State::Stopped {
+        return Err(already(name, "stopped"));
+    }
+    let printer = Printer::new(name);
+    drains.around(context, &mut machine, Absence::Lasting, READY_LIMIT, |machine| {
         printer.step("stopping");
-        machine.drive(context, &printer, READY_LIMIT, |driver, session| driver.stop(session))?;
-        printer.step("stopped");
-        Ok(())
-    })
+        machine.drive(context, &printer, READY_LIMIT, |driver, session| driver.stop(session))
+    })?;
+    printer.step("stopped");
+    Ok(())
 }
 
 pub(crate) fn kill(context: &Context, args: &Stop) -> Result<ExitCode, Failure> {
     let names = all_known(context, &args.names)?;
-    confirm_stop(context, &names, args.force.answer(), "kill")?;
+    let outage = Outage { verb: "kill", absence: Absence::Lasting, may_drain: false, keeps_memory: false };
+    if outage.plan(context, &names)?.0.approve(args.planned.consent())?.is_none() {
+        return Ok(ExitCode::SUCCESS);
+    }
     each(&names, |name| {
         let (mut machine, _lock) = locked(context, name)?;
         // A server that hangs looks stopped to all but its provider or its controller.

@@ -13,19 +13,22 @@ use std::slice;
 
 use clap::Args;
 use machine_cluster::keys::MEMBER;
-use machine_cluster::{cluster, leave, quorum, roles, roster};
-use machine_control::confirm::{Answer, ask};
+use machine_cluster::leave::Leaving;
+use machine_cluster::{cluster, quorum, roles, roster};
+use machine_control::confirm::Answer;
 use machine_control::context::Context;
 use machine_control::failure::Failure;
 use machine_control::ignition;
 use machine_control::joined::provider;
 use machine_control::machine::{Machine, known, locked, refuse_unfinished};
+use machine_control::planner::{self, Approval};
 use machine_core::files;
 use machine_types::{MachineName, Progress, Record};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use super::create::{self, Create, prepare};
+use super::force::Confirmed;
 use crate::volumes::departure::{self, Action, DestroyVolumes, Request};
 
 /// The file in the machine's directory that holds the reinstallation plan. It exists from the user's confirmation until
@@ -37,9 +40,8 @@ const PLAN: &str = "reinstall.json";
 pub(crate) struct Reinstall {
     /// Name of the machine
     name: String,
-    /// Do not prompt for confirmation
-    #[arg(short)]
-    yes: bool,
+    #[command(flatten)]
+    confirmed: Confirmed,
     /// Ignition, Butane or cloud-config file [default: the machine's current config]
     #[arg(long, value_name = "FILE")]
     ignition: Option<PathBuf>,
@@ -91,16 +93,24 @@ pub(super) fn run_evacuated(context: &Context, args: &Reinstall) -> Result<ExitC
 
 fn reinstall(context: &Context, args: &Reinstall, is_evacuated: bool) -> Result<ExitCode, Failure> {
     let name = known(&args.name)?;
-    let _turns = machine_cluster::turn::take_around(context, std::slice::from_ref(&name), "reinstall")?;
+    let locked = if args.confirmed.dry_run { &[] } else { slice::from_ref(&name) };
+    let _turns = machine_cluster::turn::take_around(context, locked, "reinstall")?;
     let machine = Machine::load(context, &name)?;
     let path = machine.place.dir.join(PLAN);
     let code = match stored_plan(&path)? {
         Some(plan) if !machine.record.is_complete() => {
+            let mut rest = planner::Plan::default();
+            rest.step(format!("About to finish the reinstallation of {name}"));
+            if rest.approve(args.confirmed.consent())?.is_none() {
+                return Ok(ExitCode::SUCCESS);
+            }
             create::run(context, &args.for_create(context, &machine.record, &plan)?)?
         }
         stored => begin(context, args, &machine, stored, is_evacuated)?,
     };
-    remove_file(&path)?;
+    if !args.confirmed.dry_run {
+        remove_file(&path)?;
+    }
     Ok(code)
 }
 
@@ -127,10 +137,16 @@ fn begin(
     } else {
         Request::new(slice::from_ref(name), Action::Erase, &args.destroy.words).plan(context)?
     };
-    volumes.present(&args.destroy.words)?;
-    if !args.yes && !confirmed(name)? {
-        return Err(Failure::new(format!("`{name}` was not reinstalled")).hint("`-y` skips the question"));
-    }
+    let mut shown = planner::Plan::default();
+    let is_listed = machine.record.host_options.cluster.is_some() || roster::listing(context, name).is_some();
+    let leaving = is_listed.then(|| Leaving::plan(context, slice::from_ref(name), Answer::Open, &mut shown));
+    let leaving = leaving.transpose()?;
+    shown.step(format!("About to reinstall {name}"));
+    shown.step("WARNING: This erases its system disk, with all containers, images and remaining volumes.");
+    volumes.add_to(&mut shown, &args.destroy.words);
+    let declined = Failure::new(format!("`{name}` was not reinstalled")).hint("`-y` skips the question");
+    shown.always_ask("Are you sure?", declined);
+    let Some(approval) = shown.approve(args.confirmed.consent())? else { return Ok(ExitCode::SUCCESS) };
     // Run the driver's checks while the machine is still intact. The driver's PXE server keeps running until this
     // function returns.
     let _prepared = prepare::prepare_from(context, kind, &create, name, Some(record.clone()))?;
@@ -140,7 +156,8 @@ fn begin(
         &serde_json::to_vec(&plan).expect("a plan is plain JSON"),
         0o600,
     )?;
-    retire(context, machine, &record)?;
+    leaving.map_or(Ok(()), |leaving| leaving.perform(context, &approval))?;
+    retire(context, machine, &record, &approval)?;
     // The computer must be installed even if its former volumes still need attention.
     machine_control::failure::warn(volumes.settle(context));
     create::run(context, &create)
@@ -207,18 +224,9 @@ fn membership(context: &Context, machine: &Machine) -> Result<Option<Membership>
     }))
 }
 
-fn confirmed(name: &MachineName) -> Result<bool, Failure> {
-    eprintln!("About to reinstall {name}");
-    eprintln!("WARNING: This erases its system disk, with all containers, images and remaining volumes.");
-    ask("Are you sure?")
-}
-
-/// Takes the machine off its cluster, deletes its certificates, and replaces its record.
-fn retire(context: &Context, machine: &Machine, record: &Record) -> Result<(), Failure> {
+/// Deletes the certificates of a machine that has left its cluster, and replaces its record.
+fn retire(context: &Context, machine: &Machine, record: &Record, _: &Approval) -> Result<(), Failure> {
     let name = &record.name;
-    if machine.record.host_options.cluster.is_some() || roster::listing(context, name).is_some() {
-        leave::take_out(context, slice::from_ref(name), Answer::Open, || Ok(()))?;
-    }
     let (now, _lock) = locked(context, name)?;
     if now.record.id != machine.record.id {
         return Err(Failure::new(format!("another command has replaced `{name}` meanwhile")));

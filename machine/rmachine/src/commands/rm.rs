@@ -6,15 +6,16 @@ use std::sync::{Mutex, PoisonError};
 
 use clap::Args;
 use machine_cluster::keys::MEMBER;
-use machine_cluster::membership::{Departure, plan_deletions, plan_forced_departures};
+use machine_cluster::membership::{Departure, Purpose, add_departures};
 use machine_cluster::{cluster, daemons, firewall, kubernetes, roster, switch, turn};
 use machine_control::capabilities::Capabilities;
-use machine_control::confirm::{Answer, ask};
+use machine_control::confirm::Answer;
 use machine_control::context::Context;
 use machine_control::drivers;
 use machine_control::failure::Failure;
 use machine_control::joined::provider;
 use machine_control::machine::{Machine, known};
+use machine_control::planner::{Approval, Consent, Plan};
 use machine_control::progress;
 use machine_control::tasks::each;
 use machine_core::cluster::Cluster;
@@ -25,6 +26,7 @@ use machine_types::MachineName;
 use machine_workstation::{autostart, socket};
 use uuid::Uuid;
 
+use super::force::Confirmed;
 use crate::aftermath::Aftermath;
 use crate::volumes::departure::{Action, DestroyVolumes, Request};
 
@@ -37,9 +39,8 @@ pub(crate) struct Rm {
     /// Remove the local files even if the driver cannot remove the machine; implies -y
     #[arg(long, short)]
     force: bool,
-    /// Do not prompt for confirmation
-    #[arg(short)]
-    yes: bool,
+    #[command(flatten)]
+    confirmed: Confirmed,
     /// Also erase a physical computer's system disk, and power the computer off
     #[arg(long)]
     erase: bool,
@@ -49,11 +50,13 @@ pub(crate) struct Rm {
 
 pub(crate) fn run(context: &Context, args: &Rm) -> Result<ExitCode, Failure> {
     progress::follow_docker_machine();
-    let answer = if args.force || args.yes { Answer::Yes } else { Answer::Open };
+    let consent = Consent::new(args.force || args.confirmed.yes, args.confirmed.dry_run);
     let names: Vec<MachineName> = args.names.iter().filter_map(|word| word.parse().ok()).collect();
-    let _turns = turn::take_around(context, &names, "rm")?;
+    let _turns = turn::take_around(context, if consent.is_dry_run { &[] } else { &names }, "rm")?;
     let _keys = kubernetes::borrowed::keys_around(context, &names);
-    let removal = Removal { erase: args.erase, ..Removal::check(context, &args.names, args.force, answer)? };
+    let mut plan = Plan::default();
+    let removal = Removal::check(context, &args.names, args.force, consent, &mut plan)?;
+    let removal = Removal { erase: args.erase, ..removal };
     if args.erase {
         each(&removal.machines, |name| check_erase(context, name, args.force))?;
     }
@@ -61,38 +64,42 @@ pub(crate) fn run(context: &Context, args: &Rm) -> Result<ExitCode, Failure> {
     let action = if args.erase { Action::Erase } else { Action::Remove };
     let request = Request { is_forced: args.force, ..Request::new(&machines, action, &args.destroy.words) };
     let volumes = request.plan(context)?;
-    volumes.present(&args.destroy.words)?;
-    if answer == Answer::Open && !removal.machines.is_empty() && !confirmed(context, args)? {
-        // A declined `rm` succeeds, as in docker-machine. With `--erase` it fails, so that no script assumes that the
-        // disk was erased.
-        if args.erase {
-            return Err(Failure::new("nothing was erased").hint("`-y` erases without the question"));
-        }
-        return Ok(ExitCode::SUCCESS);
+    volumes.add_to(&mut plan, &args.destroy.words);
+    if !machines.is_empty() {
+        add_question(context, args, &mut plan);
     }
+    let Some(approval) = plan.approve(consent)? else { return Ok(ExitCode::SUCCESS) };
     volumes.evacuate(context)?;
     let aftermath = Aftermath::of(context, &machines);
-    let mut errors = Vec::from_iter(removal.perform(context).err());
+    let mut errors = Vec::from_iter(removal.perform(context, &approval).err());
     if errors.is_empty() || !machines.iter().any(|name| context.store.exists(name)) {
         errors.extend(volumes.settle(context).err());
     }
-    aftermath.settle(context, answer);
+    aftermath.settle(context, consent.answer);
     Failure::join(errors).map_or(Ok(ExitCode::SUCCESS), Err)
 }
 
 /// Removes these machines and their remains, without contacting clusters that they do not belong to. Returns the names
 /// of the machines whose servers may still exist at a provider.
-pub(crate) fn remove_all(context: &Context, names: &[MachineName]) -> Result<Vec<String>, Failure> {
+pub(crate) fn remove_all(
+    context: &Context,
+    names: &[MachineName],
+    approval: &Approval,
+) -> Result<Vec<String>, Failure> {
     let words: Vec<String> = names.iter().map(ToString::to_string).collect();
-    Removal::check(context, &words, true, Answer::Yes)?.perform(context)
+    Removal::check(context, &words, true, Answer::Yes.into(), &mut Plan::default())?
+        .perform(context, approval)
 }
 
 /// Removes a machine whose removal the user has already confirmed. If the cluster has no majority, this function asks
 /// again, or fails if there is no terminal. `rm -y` only warns in that case.
 pub(super) fn remove_confirmed(context: &Context, name: &MachineName) -> Result<ExitCode, Failure> {
-    Removal::check(context, &[name.to_string()], false, Answer::Open)?
-        .perform(context)
-        .map(|_| ExitCode::SUCCESS)
+    let mut plan = Plan::default();
+    let removal = Removal::check(context, &[name.to_string()], false, Answer::Open.into(), &mut plan)?;
+    if let Some(approval) = plan.approve(Answer::Open.into())? {
+        removal.perform(context, &approval)?;
+    }
+    Ok(ExitCode::SUCCESS)
 }
 
 /// The plan for removing machines. Nothing changes until it is performed.
@@ -101,36 +108,47 @@ struct Removal {
     /// The cluster and the id of each machine that a cluster lists, as a member or as a former member.
     listings: BTreeMap<MachineName, (MachineName, Uuid)>,
     departures: Vec<Departure>,
-    /// The errors for arguments that name nothing removable.
-    errors: Vec<Failure>,
     force: bool,
     erase: bool,
 }
 
 impl Removal {
-    fn check(context: &Context, words: &[String], force: bool, answer: Answer) -> Result<Self, Failure> {
+    /// Fails unless every word names a machine that can be removed. With `force`, a missing machine is no error.
+    fn check(
+        context: &Context,
+        words: &[String],
+        force: bool,
+        consent: Consent,
+        plan: &mut Plan,
+    ) -> Result<Self, Failure> {
         let mut machines = Vec::new();
         let mut errors = Vec::new();
         for word in words {
-            match removable(context, word, force, answer) {
+            match removable(context, word, force, consent) {
                 Ok(Some(name)) => machines.push(name),
                 Ok(None) => {}
                 Err(failure) => errors.push(failure),
             }
         }
-        let clusters = clusters(context, force)?;
-        let departures = if force {
-            plan_forced_departures(context, clusters, &machines)?
-        } else {
-            plan_deletions(context, clusters, &machines, answer)?
-        };
+        if !errors.is_empty() && !machines.is_empty() {
+            let names = Vec::from_iter(machines.iter().map(MachineName::as_str)).join(" ");
+            errors.push(
+                Failure::new("no machine was removed")
+                    .hint(format!("`rmachine rm {names}` removes the others")),
+            );
+        }
+        Failure::join(errors).map_or(Ok(()), Err)?;
+        let purpose = if force { Purpose::ForceDeletion } else { Purpose::Delete };
+        let departures =
+            add_departures(context, clusters(context, force)?, &machines, consent.answer, purpose, plan)?;
         let listing = |name: &MachineName| Some((name.clone(), roster::listing(context, name)?));
         let listings = machines.iter().filter_map(listing).collect();
-        Ok(Self { machines, listings, departures, errors, force, erase: false })
+        Ok(Self { machines, listings, departures, force, erase: false })
     }
 
     /// Performs the removal. Returns the names of the machines whose servers may still exist at a provider.
-    fn perform(mut self, context: &Context) -> Result<Vec<String>, Failure> {
+    fn perform(mut self, context: &Context, _: &Approval) -> Result<Vec<String>, Failure> {
+        let mut errors = Vec::new();
         self.departures.iter().try_for_each(|it| it.begin(context, self.force))?;
         let departing =
             self.departures.iter().flat_map(|it| it.machines().iter().map(move |name| (it, name)));
@@ -144,11 +162,8 @@ impl Removal {
                 eprintln!("warning: {still}");
             } else {
                 self.machines.retain(|machine| *machine != name);
-                let hint = format!(
-                    "first start or remove the members that are down; `rmachine rm -f {name}` removes the machine \
-                     anyway, which can cost the cluster its majority"
-                );
-                self.errors.push(Failure::new(still).hint(hint));
+                let hint = "first start or remove the members that are down, and then repeat this command";
+                errors.push(Failure::new(still).hint(hint));
             }
         }
         let clusters: BTreeSet<_> = self.listings.values().map(|(cluster, _)| cluster).collect();
@@ -161,12 +176,12 @@ impl Removal {
         });
         let mut left_over = left_over.into_inner().unwrap_or_else(PoisonError::into_inner);
         left_over.sort();
-        self.errors.extend(removed.err());
+        errors.extend(removed.err());
         switch::end_unused(context);
         if let Err(failure) = autostart::remove_unused_entry(context) {
             eprintln!("warning: {}", failure.message);
         }
-        Failure::join(self.errors).map_or(Ok(left_over), Err)
+        Failure::join(errors).map_or(Ok(left_over), Err)
     }
 }
 
@@ -175,7 +190,7 @@ fn removable(
     context: &Context,
     word: &str,
     force: bool,
-    answer: Answer,
+    consent: Consent,
 ) -> Result<Option<MachineName>, Failure> {
     let missing = || {
         let why = Failure::from(context.store.missing(word));
@@ -213,7 +228,8 @@ fn removable(
     if clusters(context, force)?.iter().any(|cluster| cluster.members.contains_key(&name)) {
         return Ok(Some(name));
     }
-    let ends_orphan = || answer == Answer::Yes && drivers::kill_orphans(&context.store.machine(&name)) > 0;
+    let ends_orphan =
+        || consent == Answer::Yes.into() && drivers::kill_orphans(&context.store.machine(&name)) > 0;
     if ends_orphan() || force { Ok(None) } else { Err(missing()) }
 }
 
@@ -357,20 +373,28 @@ fn remove_resources(
     machine.remove_resources(context.cancel())
 }
 
-fn confirmed(context: &Context, args: &Rm) -> Result<bool, Failure> {
-    eprintln!("About to remove {}", args.names.join(", "));
+/// Adds docker-machine's question, and says what stays of a computer.
+fn add_question(context: &Context, args: &Rm, plan: &mut Plan) {
+    plan.step(format!("About to remove {}", args.names.join(", ")));
     let is_computer = |word: &String| {
         known(word).and_then(|name| Machine::load(context, &name)).is_ok_and(|it| provider::is_computer(&it))
     };
     if !args.names.iter().all(is_computer) {
-        eprintln!("WARNING: This action will delete both local reference and remote instance.");
+        plan.step("WARNING: This action will delete both local reference and remote instance.");
     }
     if args.erase {
-        eprintln!("WARNING: Each computer's system disk will be erased.");
+        plan.step("WARNING: Each computer's system disk will be erased.");
     } else if args.names.iter().any(is_computer) {
-        eprintln!(
+        plan.step(
             "WARNING: Without `--erase`, a real computer keeps running with its data, and you lose its login key."
         );
     }
-    ask("Are you sure?")
+    // A declined `rm` succeeds, as in docker-machine. With `--erase` it fails, so that no script assumes that the disk
+    // was erased.
+    let declined = if args.erase {
+        Failure::new("nothing was erased").hint("`-y` erases without the question")
+    } else {
+        Failure::new("").code(0)
+    };
+    plan.always_ask("Are you sure?", declined);
 }

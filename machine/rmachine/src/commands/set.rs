@@ -95,7 +95,13 @@ pub(crate) fn run(context: &Context, args: &Set) -> Result<ExitCode, Failure> {
     drop(lock);
     drop(turns);
     if args.restart {
-        return restart_all(context, &[name], args.force.answer(), READY_LIMIT);
+        return restart_all(
+            context,
+            &[name],
+            args.force.answer().into(),
+            !args.force.is_forced(),
+            READY_LIMIT,
+        );
     }
     if waits_for_restart && machine.state(engine::STATE_LIMIT)? != machine_types::State::Stopped {
         eprintln!("hint: it runs on as it is until `rmachine restart {name}`");

@@ -10,6 +10,7 @@ use clap::{Args, Subcommand};
 use machine_control::context::Context;
 use machine_control::failure::Failure;
 use machine_control::machine::{Machine, READY_LIMIT, known, locked, name_or_default, refuse_unfinished};
+use machine_control::planner::Plan;
 use machine_control::progress::Printer;
 use machine_control::ssh::output_as_root;
 use machine_control::{identity, ignition};
@@ -19,6 +20,7 @@ use serde_json::json;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
+use super::force::Confirmed;
 use crate::start::bring_up;
 use crate::table::align;
 
@@ -95,6 +97,8 @@ pub(crate) struct Restore {
     /// If the machine is running, stop it first and start it again afterwards
     #[arg(long)]
     restart: bool,
+    #[command(flatten)]
+    confirmed: Confirmed,
 }
 
 pub(crate) fn run(context: &Context, args: &SnapshotArgs) -> Result<ExitCode, Failure> {
@@ -209,15 +213,22 @@ pub(crate) fn restore(context: &Context, args: &Restore) -> Result<ExitCode, Fai
     let all = Snapshots::of(&machine.place.dir);
     find(&all, &name, &args.snapshot)?;
     let printer = Printer::new(&name);
-    if machine.state(STATE_LIMIT)? != State::Stopped {
-        if !args.restart {
-            return Err(Failure::new(format!("machine `{name}` runs, and its disk is in use")).hint(
-                format!(
-                    "stop it first, or have it restarted: `rmachine restore --restart {name} {}`",
-                    args.snapshot
-                ),
-            ));
-        }
+    let is_running = machine.state(STATE_LIMIT)? != State::Stopped;
+    if is_running && !args.restart {
+        return Err(Failure::new(format!("machine `{name}` runs, and its disk is in use")).hint(format!(
+            "stop it first, or have it restarted: `rmachine restore --restart {name} {}`",
+            args.snapshot
+        )));
+    }
+    let mut plan = Plan::default();
+    plan.step(format!(
+        "About to restore snapshot {} of {name}; its present disk becomes a snapshot",
+        args.snapshot
+    ));
+    if plan.approve(args.confirmed.consent())?.is_none() {
+        return Ok(ExitCode::SUCCESS);
+    }
+    if is_running {
         printer.step("stopping");
         machine.drive(context, &printer, READY_LIMIT, |driver, session| driver.stop(session))?;
     }

@@ -23,12 +23,14 @@ use std::time::Duration;
 
 use clap::Args;
 use machine_cluster::kv::{Kv, eventually};
+use machine_cluster::outage::Absence;
 use machine_cluster::restart_lock::RestartLock;
 use machine_cluster::upgrades::{Action, Outcome};
 use machine_cluster::{cluster, quorum, unfinished};
 use machine_control::context::Context;
 use machine_control::failure::{self, Failure};
 use machine_control::machine::{Machine, READY_LIMIT, all_known, locked};
+use machine_control::planner::Plan;
 use machine_control::progress::{self, Printer};
 use machine_control::tasks::each;
 use machine_core::quorum::Quorum;
@@ -36,8 +38,9 @@ use machine_types::MachineName;
 
 use self::job::{Job, Kind, Target};
 use self::watch::Control;
-use crate::commands::force::Force;
+use crate::commands::force::Planned;
 use crate::commands::image::disk::release_of;
+use crate::commands::power::plan::Outage;
 use crate::image;
 
 /// How long the store may take to serve again after the last machine has started.
@@ -60,15 +63,15 @@ pub(crate) struct Upgrade {
     #[arg(long)]
     retry: bool,
     #[command(flatten)]
-    force: Force,
+    planned: Planned,
     /// Show the progress of a cluster's upgrade until it ends
-    #[arg(long, value_name = "CLUSTER", group = "control", conflicts_with_all = ["names", "image", "retry"])]
+    #[arg(long, value_name = "CLUSTER", group = "control", conflicts_with_all = ["names", "image", "retry", "dry_run"])]
     watch: Option<MachineName>,
     /// Continue a cluster's upgrade after the machine that has failed
-    #[arg(long = "continue", value_name = "CLUSTER", group = "control", conflicts_with_all = ["names", "image", "retry"])]
+    #[arg(long = "continue", value_name = "CLUSTER", group = "control", conflicts_with_all = ["names", "image", "retry", "dry_run"])]
     resume: Option<MachineName>,
     /// End a cluster's upgrade after the machine that is installing
-    #[arg(long, value_name = "CLUSTER", group = "control", conflicts_with_all = ["names", "image", "retry"])]
+    #[arg(long, value_name = "CLUSTER", group = "control", conflicts_with_all = ["names", "image", "retry", "dry_run"])]
     cancel: Option<MachineName>,
 }
 
@@ -88,8 +91,10 @@ pub(crate) fn run(context: &Context, args: &Upgrade) -> Result<ExitCode, Failure
         return watch::control(context, cluster, control).map(|()| ExitCode::SUCCESS);
     }
     let mut names = all_known(context, &args.names)?;
-    let _turns = machine_cluster::turn::take_around(context, &names, "upgrade")?;
-    let stopped = wait_for_earlier(context, &mut names)?;
+    let is_dry_run = args.planned.dry_run;
+    let _turns =
+        machine_cluster::turn::take_around(context, if is_dry_run { &[] } else { &names }, "upgrade")?;
+    let stopped = if is_dry_run { Vec::new() } else { wait_for_earlier(context, &mut names)? };
     let machines = names.iter().map(|name| Machine::load(context, name)).collect::<Result<Vec<_>, _>>()?;
     let mut programs = BTreeMap::new();
     let mut with_image = Vec::new();
@@ -117,6 +122,9 @@ pub(crate) fn run(context: &Context, args: &Upgrade) -> Result<ExitCode, Failure
     };
 
     let mut own: Vec<_> = machines.iter().map(|machine| (machine, kind_of(machine))).collect();
+    if plan(context, &own)?.approve(args.planned.consent())?.is_none() {
+        return Ok(ExitCode::SUCCESS);
+    }
     let mut begun = Vec::new();
     let mut noted = Vec::new();
     for cluster in cluster::names_around(context, &names) {
@@ -147,6 +155,46 @@ pub(crate) fn run(context: &Context, args: &Upgrade) -> Result<ExitCode, Failure
         each(&begun, |(cluster, upgrade)| watch::until_done(context, cluster, upgrade.clone()).map(drop));
     let failures = [by_workstation, watched].into_iter().filter_map(Result::err).collect();
     Failure::join(failures).map_or(Ok(ExitCode::SUCCESS), Err)
+}
+
+/// Describes the upgrade. A machine that has the release already does not go down.
+fn plan(context: &Context, machines: &[(&Machine, Kind<'_>)]) -> Result<Plan, Failure> {
+    let mut steps = Vec::new();
+    let mut restarting = Vec::new();
+    for (machine, kind) in machines {
+        let name = &machine.record.name;
+        // The workloads of a machine that an interrupted upgrade has left with the restart lock are down already.
+        let is_drained =
+            || RestartLock::of(context, machine).and_then(|lock| lock.is_held()).unwrap_or(false);
+        let (is_current, step) = match kind {
+            Kind::Direct(target) => (has_image(machine, kind), format!("gets {}", target.release)),
+            Kind::OwnDisk(target) => (
+                own_disk::status(machine).is_ok_and(|status| status.release == target.release),
+                format!("gets {}", target.release),
+            ),
+            Kind::Diskless => (false, "restarts into the image that its boot server offers".to_owned()),
+            Kind::Daemons(program) => (
+                daemons::is_installed(machine, program).unwrap_or(false),
+                "gets the daemons of this rmachine".to_owned(),
+            ),
+        };
+        steps.push(if is_current {
+            format!("  {name} has the release already")
+        } else {
+            format!("  {name} {step}")
+        });
+        if !is_current && !is_drained() {
+            restarting.push(name.clone());
+        }
+    }
+    let outage = Outage { verb: "upgrade", absence: Absence::Brief, may_drain: true, keeps_memory: false };
+    let mut plan = if restarting.is_empty() { Plan::default() } else { outage.plan(context, &restarting)?.0 };
+    steps.into_iter().for_each(|step| plan.step(step));
+    Ok(plan)
+}
+
+fn has_image(machine: &Machine, kind: &Kind<'_>) -> bool {
+    matches!(kind, Kind::Direct(target) if machine.driver.image().as_ref() == Some(&target.image.id))
 }
 
 /// Waits for the upgrades that the machines' clusters are performing, and takes the computers that these restart out of
@@ -230,15 +278,12 @@ fn upgrade_here(
     // A machine that an interrupted run has left with the restart lock goes first, because the others wait for that
     // lock. So do machines that already have the new image, which are never turned off.
     let (first, other): (Vec<_>, Vec<_>) = machines.iter().partition(|(machine, kind)| {
-        let has_image =
-            matches!(kind, Kind::Direct(target) if machine.driver.image().as_ref() == Some(&target.image.id));
-        has_image || lock_of(machine).and_then(|lock| lock.is_held()).unwrap_or(false)
+        has_image(machine, kind) || lock_of(machine).and_then(|lock| lock.is_held()).unwrap_or(false)
     });
     let [first, other] = [first, other].map(|machines: Vec<&(&Machine, Kind<'_>)>| {
         machines.iter().map(|(machine, _)| machine.record.name.clone()).collect::<Vec<_>>()
     });
-    let results =
-        [each(&first, upgrade), quorum::in_turns(context, &other, args.force.answer(), "upgrade", upgrade)];
+    let results = [each(&first, upgrade), quorum::take_turns(context, &other, upgrade)];
     Failure::join(results.into_iter().filter_map(Result::err).collect()).map_or(Ok(ExitCode::SUCCESS), Err)
 }
 
@@ -317,6 +362,5 @@ fn spare_machines<'a>(
 }
 
 fn is_spare(quorum: &Quorum, machine: &MachineName) -> bool {
-    let others = quorum.voters.iter().filter(|voter| voter.serves && voter.machine.as_ref() != Some(machine));
-    others.count() >= quorum.needed()
+    quorum::can_spare(quorum, std::slice::from_ref(machine))
 }

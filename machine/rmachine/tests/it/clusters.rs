@@ -277,7 +277,7 @@ fn without_a_majority_every_command_says_how_many_run_and_what_to_type() {
     ];
     demo.refused(&["create", "--cluster", "demo", "d"], &sentence);
     demo.refused(&["cluster", "token", "demo"], &sentence);
-    demo.refused(&["rm", "b", "c"], &[sentence[0], "rmachine rm -f b c"]);
+    demo.refused(&["rm", "b", "c"], &[sentence[0], "`rmachine start b c`"]);
     let status = demo.here.run(&["status", "--cluster", "demo"]);
     assert!(status.code == 1 && sentence.iter().all(|part| status.out.contains(part)), "{}", status.out);
     demo.refused(&["cluster", "recover", "demo", "--from", "x"], &["its members are a, b, c"]);
@@ -291,7 +291,7 @@ fn a_majority_is_not_taken_away_without_a_yes() {
         demo.refused(&[action, "a"], &["has no majority", &format!("`rmachine {action} -f a`")]);
     }
     for words in [&["rm", "a"][..], &["rm", "-y", "a"], &["cluster", "leave", "-y", "a"]] {
-        demo.refused(words, &["has no majority", "`rmachine rm c`", "`rmachine rm -f a`"]);
+        demo.refused(words, &["has no majority", "`rmachine rm c`"]);
     }
     demo.refused(&["cluster", "recover", "demo", "--from", "a"], &["nothing to recover"]);
     // `c` does not serve, so it may be removed. After that, `a` may be removed as well.

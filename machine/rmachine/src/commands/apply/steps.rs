@@ -74,7 +74,8 @@ fn perform_one(run: &Run<'_>, step: &Step) -> Result<(), Failure> {
         }
         Step::SetAndRestart { name, keys } => {
             set::for_restart(context, name, &set_arguments(run, name, keys)?)?;
-            power::restart_all(context, slice::from_ref(name), Answer::Open, run.timeout).map(drop)
+            power::restart_all(context, slice::from_ref(name), Answer::Open.into(), true, run.timeout)
+                .map(drop)
         }
         Step::Upgrade { name, to, .. } => {
             let mut words = vec![name.to_string(), format!("--timeout={}", run.args.timeout)];

@@ -10,7 +10,8 @@ use machine_control::failure::Failure;
 use machine_control::machine::{Machine, READY_LIMIT};
 use machine_types::{MachineName, State};
 
-use crate::commands::power::{is_cut_off, runs, start_all, stop_all};
+use crate::commands::force::Confirmed;
+use crate::commands::power::{is_cut_off, runs, start_all, stop_whole};
 
 const STATE_LIMIT: Duration = Duration::from_secs(10);
 
@@ -24,6 +25,15 @@ pub(super) struct Start {
     timeout: u64,
 }
 
+/// Flags of `cluster stop`.
+#[derive(Debug, Args)]
+pub(super) struct Stop {
+    /// Name of the cluster
+    name: MachineName,
+    #[command(flatten)]
+    confirmed: Confirmed,
+}
+
 pub(super) fn start(context: &Context, args: &Start) -> Result<ExitCode, Failure> {
     scaled_timeout::set(Duration::from_secs(args.timeout));
     let off = |machine: &Machine| Ok(!runs(machine)? || is_cut_off(context, &machine.record.name));
@@ -35,13 +45,14 @@ pub(super) fn start(context: &Context, args: &Start) -> Result<ExitCode, Failure
     start_all(context, &names, Duration::from_secs(args.timeout))
 }
 
-pub(super) fn stop(context: &Context, name: &MachineName) -> Result<ExitCode, Failure> {
+pub(super) fn stop(context: &Context, args: &Stop) -> Result<ExitCode, Failure> {
+    let name = &args.name;
     let names = select_machines(context, name, |machine| Ok(machine.state(STATE_LIMIT)? != State::Stopped))?;
     if names.is_empty() {
         eprintln!("no machine of cluster `{name}` runs");
         return Ok(ExitCode::SUCCESS);
     }
-    stop_all(context, &names)
+    stop_whole(context, &names, args.confirmed.consent())
 }
 
 /// Returns the machines of a cluster that match a predicate.

@@ -12,7 +12,7 @@ use machine_control::machine::Machine;
 use machine_types::MachineName;
 
 use super::bucket::{self, Provider};
-use crate::commands::force::Force;
+use crate::commands::force::Planned;
 
 /// Flags of `cluster restore`.
 #[derive(Debug, Args)]
@@ -32,13 +32,13 @@ pub(super) struct Restore {
     #[command(flatten)]
     provider: Provider,
     #[command(flatten)]
-    force: Force,
+    pub(super) planned: Planned,
 }
 
 pub(super) fn run(context: &Context, args: &Restore) -> Result<ExitCode, Failure> {
     let name = &args.name;
     cluster::load(context, name)?;
-    let code = restore::restore_fetched(context, name, &fetch(context, args)?, args.force.answer())?;
+    let code = restore::restore_with(context, name, &fetch(context, args)?, args.planned.consent())?;
     if args.key.is_some() && backups::settings(context, name).is_ok_and(|settings| settings.upload.is_none())
     {
         eprintln!(

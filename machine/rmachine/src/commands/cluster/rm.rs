@@ -9,15 +9,16 @@ use std::time::Duration;
 use clap::Args;
 use machine_cluster::users::{self, Role};
 use machine_cluster::{cluster, detached, joined, keys, kubernetes, roster, turn};
-use machine_control::confirm::{Answer, ask};
 use machine_control::context::Context;
 use machine_control::failure::Failure;
 use machine_control::joined::provider;
 use machine_control::machine::Machine;
+use machine_control::planner::{Consent, Plan};
 use machine_driver::Scope;
 use machine_types::MachineName;
 
 use crate::aftermath::Aftermath;
+use crate::commands::force::Confirmed;
 use crate::commands::rm::remove_all;
 use crate::volumes::departure::{Action, DestroyVolumes, Request};
 
@@ -37,6 +38,8 @@ pub(super) struct Remove {
     #[arg(long, short)]
     force: bool,
     #[command(flatten)]
+    confirmed: Confirmed,
+    #[command(flatten)]
     given_up: DestroyVolumes,
 }
 
@@ -44,6 +47,8 @@ pub(super) fn run(context: &Context, args: &Remove) -> Result<ExitCode, Failure>
     let name = &args.name;
     cluster::reject_newer(context, name)?;
     let directory = context.store.cluster(name);
+    let consent = Consent::new(args.force || args.confirmed.yes, args.confirmed.dry_run);
+    let mut plan = Plan::default();
     match users::role(&directory) {
         Some(role) if args.destroy && role != Role::Admin => {
             return Err(Failure::new(role.refusal("`cluster rm --destroy`", Role::Admin)));
@@ -57,11 +62,18 @@ pub(super) fn run(context: &Context, args: &Remove) -> Result<ExitCode, Failure>
                  deletes it with its machines"
             )));
         }
-        Some(_) if !args.destroy => return super::login::log_out(context, name),
+        Some(_) if !args.destroy => {
+            plan.step(format!("About to log out of cluster `{name}`, which keeps running"));
+            return match plan.approve(consent)? {
+                Some(_) => super::login::log_out(context, name),
+                None => Ok(ExitCode::SUCCESS),
+            };
+        }
         _ => {}
     }
     let removes_machines = args.destroy || args.force;
-    let _turn = removes_machines.then(|| turn::take(context, name, "cluster rm")).transpose()?;
+    let takes_turn = removes_machines && !consent.is_dry_run;
+    let _turn = takes_turn.then(|| turn::take(context, name, "cluster rm")).transpose()?;
     if args.destroy {
         update_machines(context, name);
     }
@@ -74,23 +86,39 @@ pub(super) fn run(context: &Context, args: &Remove) -> Result<ExitCode, Failure>
     machines.dedup();
     let given_up = &args.given_up.words;
     let is_forced = args.force || !args.destroy;
-    Request { is_forced, ..Request::new(&machines, Action::Remove, given_up) }
-        .plan(context)?
-        .present(given_up)?;
-    if args.destroy && !machines.is_empty() {
-        let fates = check(context, name, &machines)?;
-        if !args.force {
-            confirm(name, &fates)?;
+    let request = Request { is_forced, ..Request::new(&machines, Action::Remove, given_up) };
+    request.plan(context)?.add_to(&mut plan, given_up);
+    if machines.is_empty() {
+        plan.step(format!("About to remove cluster `{name}`, which has no machines, and its keys"));
+    } else {
+        plan.step(format!("About to destroy cluster `{name}`, for all its users:"));
+        let former = detached::machines(context, name)?;
+        for machine in &machines {
+            let Ok(fate) = fate(context, machine) else { continue };
+            if former.contains(machine) {
+                plan.loss(format!(
+                    "  {fate}; it is a former member, and may have data that the cluster lacks"
+                ));
+            } else {
+                plan.step(format!("  {fate}"));
+            }
         }
+        if args.destroy {
+            check(context, name, &machines).unwrap_or_else(|failure| plan.obstacle(failure));
+        }
+        let declined =
+            Failure::new(format!("cluster `{name}` is unchanged")).hint("`--yes` skips the question");
+        plan.always_ask("Are you sure?", declined);
     }
+    let Some(approval) = plan.approve(consent)? else { return Ok(ExitCode::SUCCESS) };
     let aftermath = Aftermath::of(context, &machines);
-    let left_over = if machines.is_empty() { Vec::new() } else { remove_all(context, &machines)? };
+    let left_over = if machines.is_empty() { Vec::new() } else { remove_all(context, &machines, &approval)? };
     if keys::is_login(&directory) {
         roster::log_out(context, name)?;
     } else {
         remove_directory(context, name)?;
     }
-    aftermath.settle(context, if args.force { Answer::Yes } else { Answer::Open });
+    aftermath.settle(context, consent.answer);
     if !left_over.is_empty() {
         return Err(Failure::new(format!("the provider may still run and bill {}", left_over.join(", "))).hint(
             "`rmachine gc` tries again where a hint above says so, and needs the provider's credentials; delete the \
@@ -135,29 +163,27 @@ fn machines(
     Ok(machines)
 }
 
-/// Returns a line for each machine that says what becomes of it. Fails if this workstation cannot delete a server,
-/// because the cluster's list may be the only record of that server.
-fn check(context: &Context, cluster: &MachineName, machines: &[MachineName]) -> Result<Vec<String>, Failure> {
-    let fate = |name: &MachineName| {
-        let machine = provider::view(Machine::load(context, name)?)?;
-        machine.check_removal()?;
-        let is_deleted = machine.kind.info().scope == Scope::Machine && machine.kind.bare_metal().is_none();
-        Ok::<_, Failure>(if is_deleted {
-            format!("{name} is deleted with its data ({})", machine.record.driver_name)
-        } else {
-            format!("{name} keeps running with its data, outside any cluster")
-        })
-    };
-    let mut fates = Vec::new();
+/// Says what becomes of a machine.
+fn fate(context: &Context, name: &MachineName) -> Result<String, Failure> {
+    let machine = provider::view(Machine::load(context, name)?)?;
+    let is_deleted = machine.kind.info().scope == Scope::Machine && machine.kind.bare_metal().is_none();
+    Ok(if is_deleted {
+        format!("{name} is deleted with its data ({})", machine.record.driver_name)
+    } else {
+        format!("{name} keeps running with its data, outside any cluster")
+    })
+}
+
+/// Fails if this workstation cannot delete a server, because the cluster's list may be the only record of that server.
+fn check(context: &Context, cluster: &MachineName, machines: &[MachineName]) -> Result<(), Failure> {
     let mut obstacles = Vec::new();
     let mut names = Vec::new();
     for name in machines {
-        match fate(name) {
-            Ok(line) => fates.push(line),
-            Err(failure) => {
-                obstacles.push(failure.within(&format!("`{name}` cannot be deleted")));
-                names.push(name.as_str());
-            }
+        if let Err(failure) =
+            Machine::load(context, name).and_then(provider::view).and_then(|it| it.check_removal())
+        {
+            obstacles.push(failure.within(&format!("`{name}` cannot be deleted")));
+            names.push(name.as_str());
         }
     }
     if !obstacles.is_empty() {
@@ -166,16 +192,7 @@ fn check(context: &Context, cluster: &MachineName, machines: &[MachineName]) -> 
             "if you delete those servers yourself, run `rmachine rm -f {names}`, and repeat this command"
         )));
     }
-    Failure::join(obstacles).map_or(Ok(fates), Err)
-}
-
-fn confirm(name: &MachineName, fates: &[String]) -> Result<(), Failure> {
-    eprintln!("About to destroy cluster `{name}`, for all its users:");
-    fates.iter().for_each(|fate| eprintln!("  {fate}"));
-    if ask("Are you sure?")? {
-        return Ok(());
-    }
-    Err(Failure::new(format!("cluster `{name}` is unchanged")).hint("add `-f` to skip the question"))
+    Failure::join(obstacles).map_or(Ok(()), Err)
 }
 
 fn remove_directory(context: &Context, name: &MachineName) -> Result<(), Failure> {

@@ -51,8 +51,6 @@ pub(super) fn begin(
     if !can_drive(context, &kv, &quorum, machines) {
         return Ok(None);
     }
-    let names: Vec<MachineName> = machines.iter().map(|(machine, _)| machine.record.name.clone()).collect();
-    quorum::confirm_turns(context, &names, args.force.answer(), "upgrade")?;
 
     let mut steps = Vec::new();
     for (machine, kind) in machines {

@@ -13,6 +13,7 @@ use machine_control::context::Context;
 use machine_control::failure::{self, Failure};
 use machine_control::joined::provider;
 use machine_control::machine::Machine;
+use machine_control::planner;
 use machine_core::cluster::Cluster;
 use machine_driver::Scope;
 use machine_types::{MachineName, State};
@@ -112,7 +113,7 @@ impl<'a> Request<'a> {
             Err(failure) if !self.is_forced && has_majority(context, &record) => Err(failure),
             Err(_) => Ok(None),
         });
-        let hint = "`rmachine rm -f` removes machines without regard to their volumes";
+        let hint = format!("see `rmachine status --cluster {name}`, and try again");
         let Some((listing, volumes)) = listed.map_err(|failure| failure.hint(hint))? else {
             // Nothing can be moved, and the removal itself asks for confirmation.
             if !self.is_forced {
@@ -205,16 +206,22 @@ impl Plan {
         self.entries.iter().map(describe).chain(warnings).collect()
     }
 
-    /// Prints the plan on stderr. Fails if a volume needs its name, or if a word of `given_up` names no volume.
-    pub(crate) fn present(&self, given_up: &[String]) -> Result<(), Failure> {
-        self.lines().iter().for_each(|line| eprintln!("{line}"));
+    /// Adds the volumes to a command's plan. That plan cannot be performed if a volume needs its name, or if a word of
+    /// `given_up` names no volume.
+    pub(crate) fn add_to(&self, plan: &mut planner::Plan, given_up: &[String]) {
+        let is_lost = |entry: &Entry| match entry.fate {
+            Fate::Restore | Fate::Destroy | Fate::Strand => true,
+            Fate::Move | Fate::GiveUp => false,
+        };
+        let add = if self.entries.iter().any(is_lost) { planner::Plan::loss } else { planner::Plan::effect };
+        self.lines().into_iter().for_each(|line| add(plan, line));
         if let Some(word) = given_up.iter().find(|word| !self.gives_up(word)) {
-            return Err(Failure::new(format!(
-                "these machines have no volume `{word}`, so nothing was changed"
-            ))
-            .hint("`rmachine volume ls` lists the volumes"));
+            let unknown =
+                Failure::new(format!("these machines have no volume `{word}`, so nothing was changed"));
+            plan.obstacle(unknown.hint("`rmachine volume ls` lists the volumes"));
+        } else if let Err(unnamed) = self.require_names() {
+            plan.obstacle(unnamed);
         }
-        self.require_names()
     }
 
     /// Returns whether a value of `--destroy-volume` applies to a volume of this plan.

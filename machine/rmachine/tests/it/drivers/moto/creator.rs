@@ -29,7 +29,7 @@ fn a_recovery_key_outlasts_the_machines_and_needs_no_quorum() {
     cloud.prints("! rmachine cluster login --recovery-key prod.key", "--manager HOST");
     cloud.ok("rmachine cluster login --recovery-key prod.key --manager $(cat host)");
     assert_eq!(cloud.ok("rmachine ls -q | xargs"), "b c");
-    cloud.prints("! rmachine rm -y b", "`rmachine rm -f b` removes the machines anyway");
+    cloud.prints("! rmachine rm -y b", "b cannot leave it");
     cloud.ok("rmachine cluster recover -f prod --from b");
     assert_eq!(cloud.ok("rmachine kvctl get key --print-value-only"), "kept");
     cloud.ok("rmachine create $(cat flags) d; rmachine status --cluster prod");

@@ -51,6 +51,50 @@ fn every_kind_of_machine_is_drained_under_the_lock() {
 
 #[test]
 #[ignore = "needs root and moto: `cargo xtask test` provides for it"]
+fn plans_name_what_moves_and_a_machine_is_drained_before_it_goes_down() {
+    let Some(cloud) = Cloud::start() else { return };
+    cloud.ok(&format!(
+        "rmachine create -d amazonec2 --amazonec2-ami {} --engine-opt cgroup-parent={} --cluster prod --managers 1 z v w",
+        cloud.image(),
+        cloud.cgroup()
+    ));
+    cloud.ok(&format!("for name in v w; do rmachine ssh $name '{IMPORT_BUSYBOX}'; done"));
+    cloud.eventually("test $(rmachine ssh z docker node ls | grep -c Ready) = 3");
+    cloud.ok("rmachine ssh z docker service create -d --no-resolve-image --name web --replicas 2 \
+         --constraint node.role==worker --stop-grace-period 1s --restart-delay 0s box busybox sleep 900");
+    cloud.eventually(&format!("test \"{NODES}\" = 'v w'"));
+
+    cloud.ok("rmachine cluster backup prod prod.db; rmachine kvctl put key later; (cat $RMACHINE_HOSTBOX; echo) > newer");
+    let drain = "drain: `w` first hands over what can run elsewhere, of web";
+    for (command, expected) in [
+        ("rm -y w", drain),
+        ("cluster leave -y w", drain),
+        ("restart w", drain),
+        ("upgrade w", drain),
+        ("stop w", "billed: the disk of `w` still costs money"),
+        ("kill w", "stops: web"),
+        ("cluster stop prod", "About to stop v, w, z"),
+        ("cluster restore -f prod prod.db", "are set back to"),
+        ("cluster rotate -f prod", "locks out all other workstations"),
+        ("cluster rm -f prod", "w is deleted with its data (amazonec2)"),
+    ] {
+        cloud.prints(&format!("RMACHINE_HOSTBOX=newer rmachine {command} --dry-run"), expected);
+    }
+    assert_eq!(
+        cloud.ok("rmachine status --cluster prod >&2; rmachine kvctl get key --print-value-only"),
+        "later"
+    );
+    assert_idle(&cloud, "v w");
+
+    // Neither command returns before the tasks run elsewhere.
+    cloud.ok("rmachine restart w");
+    assert_idle(&cloud, "v v");
+    cloud.ok("rmachine stop v");
+    assert_idle(&cloud, "w w");
+}
+
+#[test]
+#[ignore = "needs root and moto: `cargo xtask test` provides for it"]
 fn a_cluster_finishes_an_upgrade_whose_workstation_is_gone() {
     let Some(cloud) = Cloud::start_with("hetzner.py") else { return };
     cloud.ok(&format!(

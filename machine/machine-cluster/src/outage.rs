@@ -1,0 +1,137 @@
+//! Stops or restarts members without an outage of their workloads, and says in a plan what happens to those.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use machine_control::context::Context;
+use machine_control::failure::Failure;
+use machine_control::machine::Machine;
+use machine_control::planner::Plan;
+use machine_control::progress::Printer;
+use machine_types::MachineName;
+
+use crate::kv::Kv;
+use crate::restart_lock::RestartLock;
+use crate::{cluster, joined, quorum};
+
+/// Whether the machines come back, which decides how many of them are off at once.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Absence {
+    /// They return one after another, as after a restart.
+    Brief,
+    /// They stay off until the user starts them.
+    Lasting,
+    /// They leave their cluster, whose store then needs fewer votes.
+    Permanent,
+}
+
+/// The members whose workloads can move to others before they go down.
+#[derive(Debug, Default)]
+pub struct Drains {
+    machines: BTreeSet<MachineName>,
+}
+
+impl Drains {
+    /// Finds the members that can be drained, and adds each member's tasks and units to the plan. Without `may_drain`,
+    /// the plan says that they stop. A cluster that does not answer adds nothing, since the command may be its repair.
+    pub fn plan(
+        context: &Context,
+        names: &[MachineName],
+        absence: Absence,
+        may_drain: bool,
+        plan: &mut Plan,
+    ) -> Self {
+        let mut drains = Self::default();
+        for name in cluster::names_around(context, names) {
+            if let Err(failure) = drains.plan_in(context, &name, names, absence, may_drain, plan) {
+                tracing::debug!(cluster = %name, why = failure.message, "workloads not listed");
+            }
+        }
+        drains
+    }
+
+    fn plan_in(
+        &mut self,
+        context: &Context,
+        cluster: &MachineName,
+        names: &[MachineName],
+        absence: Absence,
+        may_drain: bool,
+        plan: &mut Plan,
+    ) -> Result<(), Failure> {
+        let Some(record) = cluster::find(context, cluster)? else { return Ok(()) };
+        let seen = quorum::observe(context, &record)?;
+        if seen.statuses.is_empty() || !seen.quorum.has_majority() {
+            return Ok(());
+        }
+        let mut kv = Kv::of(context, cluster)?;
+        kv.retain(|name| seen.statuses.contains_key(name));
+        let registered = kv.fleet("/machines")?;
+        for (name, member) in record.members.iter().filter(|(name, _)| names.contains(name)) {
+            let Some(id) = joined::fleet_id(context, name, member) else { continue };
+            if !registered["machines"].as_array().into_iter().flatten().any(|it| it["id"] == *id) {
+                continue;
+            }
+            let down = if absence == Absence::Brief { std::slice::from_ref(name) } else { names };
+            let is_drained =
+                may_drain && (absence == Absence::Permanent || quorum::can_spare(&seen.quorum, down));
+            if is_drained {
+                self.machines.insert(name.clone());
+            }
+            let workloads = [kv.tasks_on(&id)?, kv.units_on(&id)?].concat().join(", ");
+            if workloads.is_empty() {
+                continue;
+            }
+            plan.effect(if is_drained {
+                format!("drain: `{name}` first hands over what can run elsewhere, of {workloads}")
+            } else {
+                format!("stops: {workloads} on `{name}`")
+            });
+        }
+        Ok(())
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.machines.is_empty()
+    }
+
+    /// Runs `work`, which takes a machine down, once the machine is drained under its cluster's restart lock. After a
+    /// brief absence, waits until the machine's tasks and units run again.
+    pub fn around(
+        &self,
+        context: &Context,
+        machine: &mut Machine,
+        absence: Absence,
+        limit: Duration,
+        work: impl FnOnce(&mut Machine) -> Result<(), Failure>,
+    ) -> Result<(), Failure> {
+        let name = machine.record.name.clone();
+        if !self.machines.contains(&name) {
+            return work(machine);
+        }
+        let lock = RestartLock::of(context, machine)?;
+        // A machine that is gone may hold the lock for good, and this command may be the repair.
+        if let Some(holder) = lock.other_holder() {
+            eprintln!("warning: `{name}` is not drained first, because {holder} holds the restart lock");
+            return work(machine);
+        }
+        let printer = Printer::new(&name);
+        lock.take(context, &printer, limit).map_err(|failure| {
+            failure
+                .within(&format!("`{name}` is not drained, and keeps running"))
+                .hint("`-f` skips the drain")
+        })?;
+        let outcome = work(machine).and_then(|()| {
+            if absence == Absence::Lasting {
+                return Ok(());
+            }
+            lock.wait_for_return(context, machine);
+            lock.release(context, &printer, limit)
+        });
+        if outcome.is_err() || absence == Absence::Lasting {
+            lock.abandon();
+        }
+        outcome
+    }
+}
