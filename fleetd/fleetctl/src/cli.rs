@@ -406,7 +406,7 @@ pub(crate) struct TokenArgs {
     /// Create a new token; the old one becomes invalid
     #[arg(long)]
     pub(crate) rotate: bool,
-    /// Lifetime of the new token, for example 24h; unlimited by default
+    /// Lifetime of the new token, such as 24h or never; by default, what is left of the old token's
     #[arg(long, value_name = "TIME")]
     pub(crate) expires: Option<String>,
 }

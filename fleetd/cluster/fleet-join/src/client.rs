@@ -1,4 +1,7 @@
 //! The client side of joining, renewing and leaving. Every call has a deadline.
+//!
+//! A token is never sent to a worker: it may be the managers' token, and the reply would then carry the CA's key. A
+//! worker is only asked for the managers' addresses.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,13 +16,15 @@ use rustls::{ClientConfig, RootCertStore};
 use tokio::net::TcpStream;
 use tokio::time::Instant;
 
-use crate::wire::{AuthorityReply, JoinReply, JoinRequest, RenewRequest};
-use crate::{JoinToken, MemberRole, PkiError, SigningRequest, canonical_pem, digest_of};
+use crate::wire::{AuthorityReply, JoinReply, JoinRequest, ManagersReply, RenewRequest};
+use crate::{JoinToken, MemberRole, PkiError, SigningRequest, canonical_pem, digest_of, reply};
 
 const BASE: &str = "/fleet/v1";
 const LONGEST_ANSWER: usize = 256 * 1024;
 /// The connect timeout per member, so that an unresponsive member leaves time for the others.
 const CONNECT_LIMIT: Duration = Duration::from_secs(5);
+const NO_MANAGER: &str =
+    "it is a worker, which must not see the token, and names no manager; give a manager's address";
 
 /// A request to become a member.
 #[derive(Clone, Debug)]
@@ -108,6 +113,8 @@ pub enum JoinError {
 /// A failed attempt, classified by whether another member is worth trying.
 enum Attempt {
     TryNext(String),
+    /// The member is a worker, so the request was not sent.
+    Worker,
     Final(JoinError),
 }
 
@@ -115,6 +122,13 @@ impl From<JoinError> for Attempt {
     fn from(error: JoinError) -> Self {
         Self::Final(error)
     }
+}
+
+/// The members that may see a request.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Audience {
+    AnyMember,
+    Managers,
 }
 
 /// How the cluster's CA is verified.
@@ -170,7 +184,7 @@ pub async fn join_with_key(order: &JoinOrder<'_>, request: SigningRequest) -> Re
         path: format!("{BASE}/join"),
         body: serde_json::to_vec(&body).expect("a request holds only strings"),
     };
-    joined(send_to_any(order.members, order.limit, &call).await?, request.key)
+    joined(send_to_any(order.members, order.limit, &call).await?, order.machine_id, request.key)
 }
 
 /// Requests a new certificate with a new key, authenticating with the current certificate.
@@ -187,7 +201,7 @@ pub async fn renew(order: &RenewOrder<'_>) -> Result<Joined, JoinError> {
         path: format!("{BASE}/join/renew"),
         body: serde_json::to_vec(&body).expect("a request holds only strings"),
     };
-    joined(send_to_any(order.members, order.limit, &call).await?, request.key)
+    joined(send_to_any(order.members, order.limit, &call).await?, order.machine_id, request.key)
 }
 
 /// Deregisters this machine.
@@ -237,6 +251,7 @@ async fn send_to_any(members: &[String], limit: Duration, call: &Call) -> Result
             Ok(Ok(answered)) => return Ok(answered),
             Ok(Err(Attempt::Final(error))) => return Err(error),
             Ok(Err(Attempt::TryNext(reason))) => failures.push(format!("{member}: {reason}")),
+            Ok(Err(Attempt::Worker)) => failures.push(format!("{member}: {NO_MANAGER}")),
             Err(_) => {
                 failures.push(format!("{member}: no answer within {limit:?} altogether"));
                 break;
@@ -248,21 +263,58 @@ async fn send_to_any(members: &[String], limit: Duration, call: &Call) -> Result
 
 impl Call {
     async fn send(&self, member: &str) -> Result<Answered, Attempt> {
-        let authority = match &self.trust {
-            Trust::Token(token) => trusted_authority(member, token).await?,
-            Trust::Known(known) => known.clone(),
+        let token = match &self.trust {
+            Trust::Token(token) => token,
+            Trust::Known(known) => return self.send_to(member, known, Audience::AnyMember).await,
         };
+        let authority = trusted_authority(member, token).await?;
+        match self.send_to(member, &authority, Audience::Managers).await {
+            Err(Attempt::Worker) => self.send_to_managers_of(member, &authority).await,
+            outcome => outcome,
+        }
+    }
+
+    /// Tries the managers that a worker names. The worker may lie, so each must show that it is not a worker itself.
+    async fn send_to_managers_of(
+        &self,
+        worker: &str,
+        authority: &CertificateDer<'static>,
+    ) -> Result<Answered, Attempt> {
+        let path = format!("{BASE}/join/authority?managers=true");
+        let config = config_with(authority, None)?;
+        let reply = send(worker, config, Audience::AnyMember, Method::GET, &path, Vec::new()).await?;
+        let reply: ManagersReply = understood(&reply).map_err(Attempt::TryNext)?;
+        let mut failure = Attempt::Worker;
+        for manager in &reply.managers {
+            match self.send_to(manager, authority, Audience::Managers).await {
+                Err(Attempt::TryNext(reason)) => {
+                    failure = Attempt::TryNext(format!("its manager {}: {reason}", manager.escape_debug()));
+                }
+                Err(Attempt::Worker) => {}
+                outcome => return outcome,
+            }
+        }
+        Err(failure)
+    }
+
+    async fn send_to(
+        &self,
+        member: &str,
+        authority: &CertificateDer<'static>,
+        audience: Audience,
+    ) -> Result<Answered, Attempt> {
         let own = self.own.as_ref().map(|(chain, key)| (chain.clone(), key.clone_key()));
-        let config = config_with(&authority, own)?;
-        let reply = send(member, config, self.method.clone(), &self.path, self.body.clone()).await?;
-        Ok(Answered { member: member.to_owned(), reply, authority })
+        let config = config_with(authority, own)?;
+        let reply =
+            send(member, config, audience, self.method.clone(), &self.path, self.body.clone()).await?;
+        Ok(Answered { member: member.to_owned(), reply, authority: authority.clone() })
     }
 }
 
 /// Fetches the CA certificate over unverified TLS, and accepts it only if it matches the token.
 async fn trusted_authority(member: &str, token: &JoinToken) -> Result<CertificateDer<'static>, Attempt> {
     let path = format!("{BASE}/join/authority");
-    let reply = send(member, unchecked(), Method::GET, &path, Vec::new()).await?;
+    let reply = send(member, unchecked(), Audience::AnyMember, Method::GET, &path, Vec::new()).await?;
     let reply: AuthorityReply = understood(&reply).map_err(Attempt::TryNext)?;
     let authority = canonical_pem(&reply.authority).map_err(JoinError::from)?;
     if digest_of(&authority) != token.authority {
@@ -273,8 +325,8 @@ async fn trusted_authority(member: &str, token: &JoinToken) -> Result<Certificat
 }
 
 /// Builds the credentials from a response. Fails if the response names a different CA from the one that verified the
-/// connection.
-fn joined(answered: Answered, key: String) -> Result<Joined, JoinError> {
+/// connection, or if that CA has not issued the certificate for this machine and its key.
+fn joined(answered: Answered, machine_id: &str, key: String) -> Result<Joined, JoinError> {
     let Answered { member, reply, authority } = answered;
     let reply: JoinReply =
         understood(&reply).map_err(|reason| JoinError::Unreachable(format!("{member}: {reason}")))?;
@@ -282,6 +334,8 @@ fn joined(answered: Answered, key: String) -> Result<Joined, JoinError> {
     if CertificateDer::from_pem_slice(said.as_bytes()).ok().as_ref() != Some(&authority) {
         return Err(JoinError::WrongAuthority { member });
     }
+    reply::check(&reply, &authority, machine_id, &key)
+        .map_err(|reason| JoinError::Unreachable(format!("{member}: {reason}")))?;
     Ok(Joined {
         authority: said,
         certificate: reply.certificate,
@@ -299,6 +353,7 @@ fn understood<T: serde::de::DeserializeOwned>(reply: &[u8]) -> Result<T, String>
 async fn send(
     member: &str,
     config: Arc<ClientConfig>,
+    audience: Audience,
     method: Method,
     path: &str,
     body: Vec<u8>,
@@ -310,7 +365,13 @@ async fn send(
         .map_err(|error| try_next(&error))?;
     // The certificate is checked by its issuer only: a member may be reached under any address.
     let name = ServerName::IpAddress(stream.peer_addr().map_err(|error| try_next(&error))?.ip().into());
-    let stream = dial::tls(stream, config, name).await.map_err(|error| try_next(&error))?;
+    let stream = match audience {
+        Audience::AnyMember => dial::tls(stream, config, name).await.map_err(|error| try_next(&error))?,
+        // The errors of the handshake itself have other kinds.
+        Audience::Managers => dial::tls_to_store(stream, config, name).await.map_err(|error| {
+            if error.kind() == std::io::ErrorKind::Other { Attempt::Worker } else { try_next(&error) }
+        })?,
+    };
     let request = Request::builder()
         .method(method)
         .uri(path)

@@ -19,6 +19,7 @@ pub mod client;
 mod files;
 mod invitation;
 mod record;
+mod reply;
 mod request;
 mod revocation;
 mod role;
@@ -38,8 +39,8 @@ pub use role::{CertificateRole, MemberRole, READ_ONLY, names_of};
 pub use seal::SealError;
 pub use token::{JoinToken, Secret, TokenError};
 pub use wire::{
-    AuthorityReply, InviteReply, InviteRequest, InviteTerms, JoinReply, JoinRequest, Member, MemberPage,
-    RenewRequest, RotateRequest, TokenReply,
+    AuthorityReply, InviteReply, InviteRequest, InviteTerms, JoinReply, JoinRequest, ManagersReply, Member,
+    MemberPage, RenewRequest, RotateRequest, TokenReply,
 };
 
 /// An error in an operation on certificates or keys.

@@ -81,6 +81,12 @@ impl TokenRecord {
         }
     }
 
+    /// Returns the time at which the token will expire, unless it never does or already has.
+    #[must_use]
+    pub fn pending_expiry(&self, now: OffsetDateTime) -> Option<OffsetDateTime> {
+        OffsetDateTime::from_unix_timestamp(self.expires?).ok().filter(|at| *at > now)
+    }
+
     /// Decrypts the token with the CA's key.
     ///
     /// # Errors

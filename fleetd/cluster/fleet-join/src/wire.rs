@@ -3,6 +3,7 @@
 //! | request | who may | body → answer |
 //! | --- | --- | --- |
 //! | `GET join/authority` | any client | → [`AuthorityReply`] |
+//! | `GET join/authority?managers=true` | any client | → [`ManagersReply`] |
 //! | `POST join` | holders of a token | [`JoinRequest`] → [`JoinReply`] |
 //! | `POST join/renew` | machines | [`RenewRequest`] → [`JoinReply`] |
 //! | `GET join/tokens` | administrators | → [`TokenReply`] |
@@ -20,6 +21,15 @@ use crate::{Issued, MemberRole};
 pub struct AuthorityReply {
     /// The CA certificate, in canonical PEM form.
     pub authority: String,
+}
+
+/// The managers to which a worker refers a joining machine. Release 0.5.0 names none.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct ManagersReply {
+    /// The managers' addresses, as `IP:PORT`.
+    pub managers: Vec<String>,
 }
 
 /// A machine's request to join the cluster.
@@ -79,7 +89,7 @@ impl std::fmt::Debug for JoinRequest {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct RotateRequest {
-    /// The token's lifetime in seconds. If absent, the token never expires.
+    /// The token's lifetime in seconds. If absent, the token expires when the one that it replaces would have.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub valid_seconds: Option<u32>,
 }

@@ -3,7 +3,10 @@
 
 use std::path::Path;
 
+use nix::sys::statfs::{BTRFS_SUPER_MAGIC, EXT4_SUPER_MAGIC, XFS_SUPER_MAGIC, statfs};
 use serde::{Deserialize, Serialize};
+
+use crate::hosted::keys::Keys;
 
 const CLASS: &str = "/sys/class/net";
 /// The hardware type `ARPHRD_ETHER`.
@@ -22,6 +25,8 @@ pub struct MachineReport {
     pub release: String,
     /// Its clock when it made the report, in seconds since 1970.
     pub time: i64,
+    /// Whether its keys are on a disk, so that it never has to join again. Releases up to 0.5.0 do not report this.
+    pub keeps_keys: bool,
 }
 
 impl MachineReport {
@@ -30,6 +35,7 @@ impl MachineReport {
             cards: cards(Path::new(CLASS), &crate::address::external_interfaces()),
             release: env!("CARGO_PKG_VERSION").to_owned(),
             time: time::OffsetDateTime::now_utc().unix_timestamp(),
+            keeps_keys: survives_a_boot(&Keys::default().path("ca.pem")),
         }
     }
 
@@ -37,6 +43,12 @@ impl MachineReport {
     pub(crate) fn limit(&mut self) {
         self.cards.truncate(MAX_CARDS);
     }
+}
+
+/// Returns whether a file is known to be on a disk. An overlay does not count, since its changes may be in memory.
+fn survives_a_boot(file: &Path) -> bool {
+    let of_disks = [EXT4_SUPER_MAGIC, XFS_SUPER_MAGIC, BTRFS_SUPER_MAGIC];
+    statfs(file).is_ok_and(|found| of_disks.contains(&found.filesystem_type()))
 }
 
 /// Returns the addresses of the Ethernet cards in the directory `class`. On a host that has no card, such as a

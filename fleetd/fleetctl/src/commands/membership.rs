@@ -68,8 +68,11 @@ pub(crate) async fn token(client: &Client, args: &TokenArgs) -> Result<u8, CliEr
     Ok(0)
 }
 
-/// Parses a duration such as `90`, `90s`, `15m`, `24h` or `7d` into seconds.
+/// Parses a duration such as `90`, `90s`, `15m`, `24h` or `7d` into seconds. `never` is the longest, 136 years.
 fn seconds(text: &str) -> Result<u32, CliError> {
+    if text == "never" {
+        return Ok(u32::MAX);
+    }
     let refused =
         || CliError::Usage(format!("--expires {text} is not a valid duration: use for example 24h"));
     let (number, factor) = match text.char_indices().next_back() {

@@ -1,25 +1,27 @@
 //! `join`: issues certificates to joining machines, renews members' certificates, and removes machines. Join tokens are
 //! handled in `tokens`.
 //!
-//! Only a machine with the CA's key signs. Any other machine forwards join requests to a signer, so a joining machine
-//! needs to know only one member.
+//! Only a machine with the CA's key signs. Any other machine names the signers, so a joining machine needs to know only
+//! one member. It also forwards the join requests of releases up to 0.5.0, which do not ask for the signers.
 
 use bytes::Bytes;
 use fleet_join::{
     AuthorityReply, CertificateRole, Invitation, InviteReply, InviteRequest, InviteTerms, Issued, JoinReply,
-    JoinRequest, JoinToken, Member, MemberPage, MemberRole, PkiError, RenewRequest, Secret, StoredInvitation,
-    TokenRefusal, digest_of,
+    JoinRequest, JoinToken, ManagersReply, Member, MemberPage, MemberRole, PkiError, RenewRequest, Secret,
+    StoredInvitation, TokenRefusal, digest_of,
 };
 use fleet_registry::RegistryError;
 use http::{Method, Request, StatusCode};
 use hyper::body::Incoming;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject as _;
+use swarm_node::cluster::Cluster;
 use time::OffsetDateTime;
 
 use super::api_error::{ApiError, api_error, body_of, understood};
 use super::peer::{self, PeerRequest};
 use super::reply::{Reply, empty, json, with_body, with_causes};
+use super::vacancy::Holder;
 use super::{Api, Role, query};
 use crate::signer::Signer;
 
@@ -55,6 +57,11 @@ impl Api {
     ) -> Result<Reply, ApiError> {
         let method = request.method().clone();
         match (&method, item) {
+            (&Method::GET, Some("authority")) if !query(&request, "managers").is_empty() => {
+                let mut reply = ManagersReply::default();
+                reply.managers = self.signers().await?;
+                Ok(json(&reply))
+            }
             (&Method::GET, Some("authority")) => self.show_authority(),
             (&Method::POST, None) => self.admit(request).await,
             (&Method::POST, Some("renew")) => self.renew(role, request).await,
@@ -121,22 +128,22 @@ impl Api {
         Ok(json(&reply))
     }
 
-    /// Checks that a machine with a worker token may join under this id. An id that is already in use is accepted only
-    /// if it belongs to a worker that rmachine did not create. Such a worker may have no disk on which to keep its key,
-    /// and must then join again under the same id after each boot.
+    /// Checks that a machine with a worker token may join under this id.
     async fn check_vacant(&self, id: &str) -> Result<(), ApiError> {
         let members = self.registry.members().await?;
         let Some(member) = members.iter().find(|it| it.machine_id == id) else { return Ok(()) };
-        let account = self.registry.client().get(format!("{}{id}", crate::access::ssh::ACCOUNTS)).await;
-        let account =
-            account.map_err(|error| api_error(StatusCode::SERVICE_UNAVAILABLE, &error.to_string()))?;
-        let reason = match member.role {
-            // The manager may only be down. The first call from a worker with its id would revoke the manager's
-            // certificates.
-            MemberRole::Manager => "is a manager",
-            MemberRole::Worker if account.is_some() => "was created by rmachine",
-            MemberRole::Worker => return Ok(()),
+        let unavailable =
+            |error: anyhow::Error| api_error(StatusCode::SERVICE_UNAVAILABLE, &format!("{error:#}"));
+        let store = self.registry.client();
+        let account = store.get(format!("{}{id}", crate::access::ssh::ACCOUNTS)).await;
+        let reports = Cluster(store.clone()).machine_reports().await.map_err(unavailable)?;
+        let holder = Holder {
+            member,
+            is_created: account.map_err(|error| unavailable(error.into()))?.is_some(),
+            keeps_keys: reports.get(id).is_some_and(|report| report.keeps_keys),
         };
+        let Some(reason) = holder.objection(self.source) else { return Ok(()) };
+        tracing::warn!(machine = %id, reason, "a token was presented with a member's id");
         let message = format!("machine {id} {reason}; after `fleetctl remove {id}` it can join as a worker");
         Err(api_error(StatusCode::CONFLICT, &message))
     }

@@ -34,6 +34,7 @@ mod units;
 mod updates;
 pub(crate) mod usage;
 mod users;
+mod vacancy;
 mod volumes;
 
 use std::sync::{Arc, OnceLock, RwLock, Weak};

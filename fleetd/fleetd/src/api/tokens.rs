@@ -52,7 +52,8 @@ impl Api {
     }
 
     /// Returns the join token of a role, creating the token if it is missing. If `new` is `Some(expiry)`, first
-    /// replaces the token with one that has this expiry. `Some(None)` gives a token that never expires.
+    /// replaces the token with one that has this expiry. `Some(None)` keeps the old token's expiry, so that
+    /// revoking a token that was meant to expire leaves no lasting one behind.
     pub(crate) async fn token_of(
         &self,
         authority: &fleet_join::Authority,
@@ -63,7 +64,7 @@ impl Api {
             let (old, revision) = self.registry.token(role).await?;
             let expires = match (&old, new) {
                 (Some(record), None) => return Ok(record.clone()),
-                (_, new) => new.flatten(),
+                (_, new) => new.flatten().or_else(|| old.as_ref()?.pending_expiry(OffsetDateTime::now_utc())),
             };
             let record = TokenRecord::create(authority, role, random()?, expires, old.as_ref());
             if self.registry.put_token(role, &record, revision).await? {

@@ -156,11 +156,15 @@ fn a_worker_joins_does_its_work_and_has_no_more_rights_than_that() {
             "{method} {path}: {answer:?}"
         );
     }
-    // A worker accepts join requests too. It forwards them to the manager, which signs the certificate.
+    // A machine may be given a worker's address. It names the manager, which signs the certificate.
     let manager_token = token(&world.machines[0].dir, "manager");
     let joined = join(ports[1], &manager_token, "m3", &["10.0.0.3"]).expect("joins through a worker");
     assert_eq!(joined.role, MemberRole::Manager);
     assert!(joined.authority_key.is_some(), "managers sign");
+    // A refusal shows which member got the token.
+    let taken =
+        join(ports[1], &token(&world.machines[0].dir, "worker"), "m3", &[]).expect_err("a manager's id");
+    assert!(taken.to_string().starts_with(&format!("127.0.0.1:{} refused", ports[0])), "{taken}");
     let refused = socket_call(&world.machines[1].dir, "GET", "/join/tokens", "");
     assert!(refused.message().contains(&format!("ask one that does: 127.0.0.1:{}", ports[0])), "{refused:?}");
     let members = world.get("/join/members");
@@ -279,4 +283,34 @@ fn a_removed_machine_stays_out_until_it_joins_again() {
     world.machines[1].terminate();
     world.machines[1].start();
     eventually("its unit comes back", SOON, || equal!(world.runners("a.service"), [1]));
+}
+
+#[test]
+fn a_token_does_not_take_the_id_of_a_worker_that_is_down() {
+    let port = free_port();
+    let Some(world) = one(port) else { return };
+    let token = token(&world.machines[0].dir, "worker");
+    join(port, &token, "m2", &["10.0.0.2"]).expect("joins");
+    let refusal = join(port, &token, "m2", &["10.0.0.2"]).expect_err("another address").to_string();
+    assert!(refusal.contains("has the address 10.0.0.2, but this request comes from 127.0.0.1"), "{refusal}");
+    assert_eq!(world.machines[0].call("DELETE", "/machines/m2", "").status, 204);
+    join(port, &token, "m2", &["10.0.0.3"]).expect("the id is free again");
+}
+
+#[test]
+fn a_rotated_token_expires_when_the_old_one_would_have() {
+    let port = free_port();
+    let Some(world) = one(port) else { return };
+    let dir = &world.machines[0].dir;
+    let rotate =
+        |body: &str| assert_eq!(socket_call(dir, "POST", "/join/tokens/worker/rotate", body).status, 200);
+    rotate("{\"validSeconds\":2}");
+    rotate("");
+    eventually("the second token has expired", SOON, || {
+        // The id is in use, which matters only to a valid token.
+        let refusal = join(port, &token(dir, "worker"), "m1", &[]).expect_err("refused");
+        contains(&refusal.to_string(), "the join token expired at ")
+    });
+    rotate("");
+    join(port, &token(dir, "worker"), "m2", &[]).expect("an expired token's successor works");
 }
