@@ -157,6 +157,9 @@ async fn prepare(reporter: &Reporter) -> Result<(Network, Option<StateDisk>), Fa
         network =
             network::obey(reporter, configuration, network).await.map_err(|error| no_network(&error))?;
     }
+    if let Err(error) = own_disk::forget_config() {
+        reporter.warn(format!("the config stays readable on the boot partition: {error}"));
+    }
     for warning in md_raid::start_listed() {
         reporter.warn(warning);
     }

@@ -70,6 +70,18 @@ pub(crate) fn reset_config() -> Result<Option<Source>, DiskError> {
     Ok(bytes.map(|bytes| Source { bytes, name: "reset.ign on the boot disk".into() }))
 }
 
+/// Overwrites the disk's config once it has been applied. A stick keeps its config, because `hostos install` gives that
+/// config to each computer that the stick installs.
+pub(crate) fn forget_config() -> Result<(), DiskError> {
+    if boot().is_none() || !Path::new(hostos_provision::RESULT_FILE).exists() {
+        return Ok(());
+    }
+    if is_installing() || hostos_hardware::disks::is_removable(&fs::read_link(paths::BOOT_DISK)?) {
+        return Ok(());
+    }
+    open(paths::BOOT_DISK)?.forget_config()
+}
+
 /// Makes the boot loader pass these kernel arguments, starting with the next boot. They also apply to later releases.
 pub(crate) fn set_kernel_arguments(arguments: &KernelArguments) -> Result<(), DiskError> {
     let split = |line: &str| line.split_whitespace().map(str::to_owned).collect::<Vec<_>>();

@@ -62,7 +62,7 @@ impl<M: Medium> BootDisk<M> {
         Ok(BOOT_VOLUME.find(&self.medium, ENVIRONMENT)?.ok_or(DiskError::NotInstalled)?.start)
     }
 
-    /// The Ignition config that the disk was installed with, or last reset to.
+    /// The Ignition config that the disk was installed with, or last reset to, unless it has been applied and forgotten.
     pub fn config(&self) -> Result<Option<Vec<u8>>, DiskError> {
         let installed = BOOT_VOLUME.read(&self.medium, CONFIG)?.filter(|config| !config.is_empty());
         Ok(self.reset_config()?.or(installed))

@@ -50,6 +50,20 @@ impl<M: Medium> BootDisk<M> {
         Ok(BOOT_VOLUME.read(&self.medium, RESET_CONFIG)?.filter(|config| !config.is_empty()))
     }
 
+    /// Overwrites the stored Ignition configs once one of them has been applied. They may hold keys, and any computer
+    /// can read the boot partition. The config of a requested reset stays.
+    pub fn forget_config(&mut self) -> Result<(), DiskError> {
+        if self.requested_wipe()?.is_some() {
+            return Ok(());
+        }
+        for name in [CONFIG, RESET_CONFIG] {
+            if BOOT_VOLUME.find(&self.medium, name)?.is_some_and(|file| file.size > 0) {
+                BOOT_VOLUME.write(&mut self.medium, name, b"")?;
+            }
+        }
+        Ok(())
+    }
+
     /// Removes the disk's id and its stored Ignition configs, which may hold keys, so that the disk can be copied. Each
     /// copy gets a new id from [`Self::adopt`].
     pub fn forget_identity(&mut self) -> Result<(), DiskError> {

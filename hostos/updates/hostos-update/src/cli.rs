@@ -52,6 +52,9 @@ enum Command {
         /// Confirm that the machine's name, ids and ssh host key will be removed
         #[arg(long)]
         yes: bool,
+        /// Also remove the authorized ssh keys of all users
+        #[arg(long)]
+        remove_keys: bool,
     },
     /// Copy the system's time to the hardware clock, so that the next boot has it
     SaveClock,
@@ -129,7 +132,7 @@ fn dispatch(command: Command) -> Result<()> {
         Command::Install(args) => install::run(host, args)?,
         Command::Reset(args) => wipe::reset(host, &args)?,
         Command::Erase { yes } => wipe::erase(host, yes)?,
-        Command::Template { yes } => crate::template::run(host, yes)?,
+        Command::Template { yes, remove_keys } => crate::template::run(host, yes, remove_keys)?,
         Command::SaveClock => {
             hostos_timesync::save_clock().context("cannot write the hardware clock")?;
             "the hardware clock is set".to_owned()

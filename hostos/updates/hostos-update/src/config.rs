@@ -14,6 +14,8 @@ const HOST_KEY: &str = "/etc/ssh/ssh_host_ed25519_key";
 /// stores the settings there.
 const KEPT_DIRECTORIES: [&str; 2] = ["/etc/systemd/network", "/etc/ssh/sshd_config.d"];
 const KEPT_PREFIX: &str = "70-kept";
+/// The unit that fetches the ssh keys that a cloud provider has stored for the server.
+const PROVIDERS_KEYS: &str = "coreos-metadata-sshkeys@core.service";
 /// The maximum size of a config that fits on the boot partition.
 const LIMIT: u64 = 32 << 20;
 
@@ -30,6 +32,7 @@ pub(crate) fn read(path: &Path, key_of: Option<&Host>) -> Result<Vec<u8>> {
     let Some(host) = key_of else { return Ok(parsed.to_ignition(text).into_bytes()) };
     let mut config = serde_json::from_str(&parsed.config.to_json())?;
     add_host_key(&mut config, host);
+    keep_providers_keys_out(&mut config, host);
     add_kept_files(&mut config, host).context("cannot read the machine's network settings")?;
     Ok(serde_json::to_vec(&config)?)
 }
@@ -59,6 +62,19 @@ fn add_host_key(config: &mut Value, host: &Host) {
     config["storage"]["files"] = files.into();
 }
 
+/// Keeps [`PROVIDERS_KEYS`] masked, unless the config mentions that unit. A rotation of the cluster's keys masks it,
+/// because the provider still has the old login key.
+fn keep_providers_keys_out(config: &mut Value, host: &Host) {
+    let link = fs::read_link(host.path(&format!("/etc/systemd/system/{PROVIDERS_KEYS}")));
+    let mut units = config["systemd"]["units"].as_array().cloned().unwrap_or_default();
+    if link.is_ok_and(|to| to == Path::new("/dev/null"))
+        && units.iter().all(|unit| unit["name"] != PROVIDERS_KEYS)
+    {
+        units.push(json!({ "name": PROVIDERS_KEYS, "mask": true }));
+        config["systemd"]["units"] = units.into();
+    }
+}
+
 /// Adds to a config the settings files that were kept from the machine's previous operating system. The config's own
 /// files take precedence.
 fn add_kept_files(config: &mut Value, host: &Host) -> io::Result<()> {
@@ -85,4 +101,20 @@ fn add_kept_files(config: &mut Value, host: &Host) -> io::Result<()> {
 fn file_entry(path: &str, mode: u32, text: &str) -> Value {
     let source = install_api::data_url(text);
     json!({ "path": path, "mode": mode, "overwrite": true, "contents": { "source": source } })
+}
+
+#[test]
+fn a_reset_does_not_bring_back_the_login_key_that_a_provider_has() -> Result<()> {
+    let root = tempfile::tempdir()?;
+    let host = Host::at(root.path())?;
+    let file = root.path().join("reset.ign");
+    fs::write(&file, r#"{"ignition": {"version": "3.3.0"}}"#)?;
+    let units = || {
+        anyhow::Ok(serde_json::from_slice::<Value>(&read(&file, Some(&host))?)?["systemd"]["units"].take())
+    };
+    assert!(units()?[0].is_null());
+    fs::create_dir_all(host.path("/etc/systemd/system"))?;
+    std::os::unix::fs::symlink("/dev/null", host.path(&format!("/etc/systemd/system/{PROVIDERS_KEYS}")))?;
+    assert_eq!(units()?, json!([{ "name": PROVIDERS_KEYS, "mask": true }]));
+    Ok(())
 }

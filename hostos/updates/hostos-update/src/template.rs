@@ -47,10 +47,12 @@ const OBSTACLES: [(&str, &str); 7] = [
     ("/opt/rmachine/owner", "its owner"),
 ];
 
-pub(crate) fn run(host: &Host, is_confirmed: bool) -> Result<String> {
-    let files = identity(host)?;
-    for file in login_files(host) {
-        eprintln!("warning: the keys in {file} stay, and may log in to every copy");
+pub(crate) fn run(host: &Host, is_confirmed: bool, removes_keys: bool) -> Result<String> {
+    let files = identity(host, removes_keys)?;
+    for file in login_files(host).iter().filter(|file| !files.contains(file)) {
+        eprintln!(
+            "warning: the keys in {file} stay, and may log in to every copy; --remove-keys removes them"
+        );
     }
     ensure!(
         is_confirmed,
@@ -64,7 +66,7 @@ pub(crate) fn run(host: &Host, is_confirmed: bool) -> Result<String> {
     Ok("the machine powers off; this disk and each copy of it then boot as new machines".to_owned())
 }
 
-fn identity(host: &Host) -> Result<Vec<String>> {
+fn identity(host: &Host, removes_keys: bool) -> Result<Vec<String>> {
     let data_root = data_root(host)?;
     let swarm = format!("{data_root}/swarm/node.json");
     for (path, what) in OBSTACLES.into_iter().chain([(swarm.as_str(), "its place in a swarm")]) {
@@ -83,6 +85,9 @@ fn identity(host: &Host) -> Result<Vec<String>> {
         if name.ends_with(".network") && PROVIDED.iter().any(|start| name.starts_with(start)) {
             files.push(format!("{NETWORK}/{name}"));
         }
+    }
+    if removes_keys {
+        files.extend(login_files(host));
     }
     if let Some(file) = files.iter().find(|file| file.contains('\n')) {
         bail!("{file:?} has a line break in its name, so nothing was changed");
@@ -119,7 +124,7 @@ mod tests {
         let host = Host::at(root.path())?;
         replace(&host.path("/etc/docker/daemon.json"), br#"{"data-root": "/var/engine"}"#)?;
         paths.iter().try_for_each(|path| replace(&host.path(path), b""))?;
-        identity(&host)
+        identity(&host, false)
     }
 
     #[test]
@@ -127,6 +132,18 @@ mod tests {
         let provided = "/etc/systemd/network/50-cloud-init-0.network";
         let files = identity_with(&[provided, "/etc/systemd/network/10-own.network"]).unwrap();
         assert_eq!(files[IDENTITY.len()..], ["/var/engine/engine-id", provided]);
+    }
+
+    #[test]
+    fn authorized_keys_go_on_request() -> Result<()> {
+        let root = tempfile::tempdir()?;
+        let host = Host::at(root.path())?;
+        let keys = "/home/core/.ssh/authorized_keys.d/ignition".to_owned();
+        replace(&host.path("/etc/passwd"), b"core:x:500:500::/home/core:/bin/sh\n")?;
+        replace(&host.path(&keys), b"ssh-ed25519 A")?;
+        assert!(identity(&host, true)?.contains(&keys));
+        assert!(!identity(&host, false)?.contains(&keys));
+        Ok(())
     }
 
     #[test]

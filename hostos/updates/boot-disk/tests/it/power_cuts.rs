@@ -196,3 +196,20 @@ fn a_reset_happens_whole_or_not_at_all() {
     assert!(!String::from_utf8_lossy(&boot_partition).contains("old secret"));
     assert_eq!((outcomes.first(), outcomes.last()), (Some(&false), Some(&true)));
 }
+
+#[test]
+fn an_applied_config_leaves_no_trace_but_a_requested_reset_keeps_its_own() {
+    let options = InstallOptions { config: Some(b"first secret".to_vec()), ..InstallOptions::default() };
+    let installation = Installation::begin(MemoryDisk::new(MINIMUM_SIZE), &Fixture::new().old, &options);
+    let mut disk = installation.unwrap().finish().unwrap();
+    disk.forget_config().unwrap();
+    assert_eq!(disk.config().unwrap(), None);
+    disk.request_reset(b"second secret").unwrap();
+    disk.forget_config().unwrap();
+    disk.reset().unwrap();
+    assert_eq!(disk.config().unwrap().unwrap(), b"second secret");
+    disk.forget_config().unwrap();
+    let boot_partition = disk.into_medium().read_at(1 << 20, 2 << 20).unwrap();
+    let text = String::from_utf8_lossy(&boot_partition);
+    assert!(!text.contains("first secret") && !text.contains("second secret"));
+}
