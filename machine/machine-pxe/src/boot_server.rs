@@ -270,15 +270,13 @@ impl BootServer {
         let labels = labels(mac, uuid);
         let named = self.groups.names(&labels);
         let known = self.update(|inventory| {
-            let known = inventory.hear(mac, uuid, now());
+            inventory.hear(mac, uuid, now());
+            inventory.follow_settings(mac, named || self.config.any);
+            let known = inventory.machines.get(&mac)?;
             if known.approval == Approval::No && known.progress == Progress::Discovered {
-                if named || self.config.any {
-                    inventory.approve(mac, None, Approval::Always);
-                } else {
-                    tracing::info!(%mac, "a machine waits for approval");
-                }
+                tracing::info!(%mac, "a machine waits for approval");
             }
-            inventory.machines.get(&mac).cloned()
+            Some(known.clone())
         })??;
         if known.approval == Approval::No {
             return None;

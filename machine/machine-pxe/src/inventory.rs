@@ -56,6 +56,9 @@ pub struct Known {
     /// Whether the machine runs a script that retries every few seconds until it is approved.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub held: bool,
+    /// Whether only `--any` or a group has approved the machine, and it has not joined the cluster since.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    provisional: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     secret: Option<Secret>,
     /// The machine's id. Entries from 0.4.0 and earlier have none, and use their firmware's UUID instead.
@@ -170,10 +173,28 @@ impl Inventory {
     pub fn approve(&mut self, mac: Mac, name: Option<String>, approval: Approval) {
         let known = self.machines.entry(mac).or_insert_with(|| Known::new(mac));
         known.approval = approval;
+        known.provisional = false;
         known.installed = None;
         known.name = name.or(known.name.take());
         if known.progress == Progress::Discovered {
             known.progress = Progress::Approved;
+        }
+    }
+
+    /// Approves a waiting machine if the server's settings admit it, and takes that approval back once they no longer
+    /// do. A machine that has joined or was installed keeps its approval, since it needs the server to come up again.
+    pub(crate) fn follow_settings(&mut self, mac: Mac, is_admitted: bool) {
+        let Some(known) = self.machines.get_mut(&mac) else { return };
+        if is_admitted && known.approval == Approval::No && known.progress == Progress::Discovered {
+            known.approval = Approval::Always;
+            known.progress = Progress::Approved;
+            known.provisional = true;
+            known.installed = None;
+        } else if !is_admitted && known.provisional && !known.is_installed() {
+            known.approval = Approval::No;
+            known.progress = Progress::Discovered;
+            known.provisional = false;
+            known.secret = None;
         }
     }
 
@@ -272,6 +293,7 @@ impl Known {
             labels: BTreeMap::new(),
             trouble: None,
             held: false,
+            provisional: false,
             secret: None,
             id: Some(id_of(mac)),
             spent: None,
@@ -302,6 +324,7 @@ impl Known {
     /// Records the machine's progress.
     pub fn did(&mut self, progress: Progress, what: &str, now: u64) {
         self.progress = progress;
+        self.provisional &= progress != Progress::Joined;
         self.trouble = None;
         self.did = what.to_owned();
         self.seen = now;

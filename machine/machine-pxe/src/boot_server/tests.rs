@@ -419,3 +419,15 @@ fn groups_decide_whether_ipxe_and_a_cluster_are_needed() {
     }
     assert!(!Groups::default().are_standalone());
 }
+
+#[test]
+fn an_automatic_approval_ends_with_its_flag_unless_the_machine_has_joined() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let status = |any: bool| server(dir.path(), any).http(&format!("/ipxe?mac={MAC}"), MINE.into()).status;
+    assert_eq!([true, false, true].map(status), [200, 403, 200]);
+    Inventory::update(&dir.path().join("pxe.json"), |inventory| {
+        inventory.hear(MAC, None, 0).did(Progress::Joined, "joined", 0);
+    })
+    .expect("written");
+    assert_eq!([false, false].map(status), [200, 200]);
+}
