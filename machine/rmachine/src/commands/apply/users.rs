@@ -2,6 +2,9 @@
 //! whose settings differ from the file, because someone has to pass each new token on to its user. A user whose
 //! credential has expired does not count as missing.
 
+use std::fs::{self, Metadata};
+use std::os::unix::fs::MetadataExt as _;
+
 use access_core::stacks::Scope;
 use apply_core::file::User;
 use apply_core::{Kind, Object};
@@ -64,7 +67,7 @@ fn has_ended(user: &Listed) -> bool {
     matches!(user.state, State::Expired | State::FormerCa)
 }
 
-/// Adds a user of the file, and prints the login token.
+/// Adds a user of the file, and prints the login token unless a job's log would get it.
 pub(super) fn store(run: &Run<'_>, name: &str) -> Result<(), Failure> {
     if observe(run)?.iter().any(|user| user.name == name) {
         remove(run, name)?;
@@ -72,6 +75,7 @@ pub(super) fn store(run: &Run<'_>, name: &str) -> Result<(), Failure> {
     let user = find(run, name);
     let mut words = vec!["user", "add", run.cluster.as_str(), name, "--role", user.role];
     words.extend(user.is_ci.then_some("--ci"));
+    words.extend(is_logged_by_job().then_some("--withhold-token"));
     if let Some(namespace) = &user.namespace {
         words.extend(["--namespace", namespace.as_str()]);
     }
@@ -79,6 +83,16 @@ pub(super) fn store(run: &Run<'_>, name: &str) -> Result<(), Failure> {
         words.extend(values.iter().flat_map(|value| [flag, value.as_str()]));
     }
     cluster_command(run, words)
+}
+
+/// Returns whether the output may go to the log of a CI job. A terminal does not rule that out, since some services give
+/// their jobs one. A script that redirects the output to a file of its own still gets the token.
+fn is_logged_by_job() -> bool {
+    let is_job =
+        ["CI", "RMACHINE_TOKEN"].iter().any(|name| std::env::var_os(name).is_some_and(|it| !it.is_empty()));
+    let file = |path| fs::metadata(path).ok().filter(Metadata::is_file).map(|it| (it.dev(), it.ino()));
+    let output = file("/dev/stdout");
+    is_job && (output.is_none() || output == file("/dev/stderr"))
 }
 
 pub(super) fn remove(run: &Run<'_>, name: &str) -> Result<(), Failure> {

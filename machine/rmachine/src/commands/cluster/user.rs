@@ -77,6 +77,9 @@ struct Add {
     /// Kubernetes namespace that the deploy role can edit [default: the user's name]
     #[arg(long, value_name = "NAME")]
     namespace: Option<String>,
+    /// Do not print the token; `apply` passes this in a CI job
+    #[arg(long, hide = true)]
+    withhold_token: bool,
 }
 
 /// Parses a duration in Go's syntax, or in whole days.
@@ -117,7 +120,10 @@ fn add(context: &Context, args: &Add) -> Result<(), Failure> {
     // After a restore, a name may also have a record from a former CA.
     let previous = listed.iter().filter(|it| it.name == *name).min_by_key(|it| it.state == State::FormerCa);
     let user = args.settings().complete(name, previous);
-    say!("{}", users::add(context, &args.cluster, &user)?);
+    let token = users::add(context, &args.cluster, &user)?;
+    if !args.withhold_token {
+        say!("{token}");
+    }
     if previous.is_some() {
         eprintln!(
             "note: user `{name}` existed, and now has {}; to start afresh, remove it first",
@@ -129,7 +135,12 @@ fn add(context: &Context, args: &Add) -> Result<(), Failure> {
             "warning: user `{name}` may change every stack, and read the secrets and volumes of all; `--stack NAME` limits it"
         );
     }
-    if user.reusable {
+    if args.withhold_token {
+        eprintln!(
+            "hint: a job's log does not get the token of `{name}`; print one on a workstation with `rmachine cluster user add {} {name}`",
+            args.cluster
+        );
+    } else if user.reusable {
         eprintln!(
             "hint: keep this token in the secret variable RMACHINE_TOKEN; each job runs `rmachine cluster login`"
         );

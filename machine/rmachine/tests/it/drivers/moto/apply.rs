@@ -187,6 +187,11 @@ fn a_job_applies_the_file_with_nothing_but_its_token() {
     next_job();
     assert_eq!(apply(&cloud, "--prune", ""), "Cluster prod matches git/cluster.yaml.");
 
+    let add_user = "sed 's/^users: {/users: { ada: read,/' git/cluster.yaml > git/more.yaml";
+    cloud.ok(&format!("{add_user}; CI=true rmachine apply -y git/more.yaml > log 2>&1"));
+    cloud.ok("grep -q 'cluster user add prod ada' log; ! grep -v ' ' log | grep .");
+    cloud.ok("test -n \"$(rmachine cluster user add prod ada)\"; rmachine cluster user rm prod ada");
+
     cloud.ok("rmachine kill w");
     apply(&cloud, "", "start w");
 
