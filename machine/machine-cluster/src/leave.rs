@@ -37,6 +37,7 @@ pub fn forget_others_machines(context: &Context, machines: &[MachineName]) -> Re
         let _lock = context.lock(name)?;
         let machine = Machine::load(context, name)?;
         let Some(entry) = records::stored_entry(&machine.place.dir) else { continue };
+        crate::former_members::give_up_login(context, &machine);
         let source = machine.capabilities().cached_from;
         if entry.is_disowned || source.is_some_and(|cluster| users::recovery_key::was_used(context, &cluster))
         {

@@ -31,6 +31,7 @@ pub mod daemons;
 pub mod detached;
 pub mod discovery;
 pub mod firewall;
+pub mod former_members;
 pub mod hardening;
 pub mod health;
 pub mod join;

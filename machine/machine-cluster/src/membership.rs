@@ -318,6 +318,7 @@ impl Departure {
             return Ok(());
         }
         let seen = observe(context, &record)?;
+        crate::former_members::disclosure(&seen.quorum, &self.machines).inspect(|text| eprintln!("{text}"));
         let leaving = |name: &MachineName| {
             let changes = removals(&record, name, &store_name(context, &record, name), &seen.members);
             let members = changes.into_iter().filter_map(|change| match change {

@@ -96,7 +96,11 @@ impl Identity {
         let made = std::fs::DirBuilder::new().recursive(true).mode(0o700).create(&self.dir);
         made.map_err(|source| IdentityError::Write { path: self.dir.clone(), source })?;
         self.write("ca.pem", &joined.authority, 0o644)?;
-        if let Some(key) = &joined.authority_key {
+        // Each rewrite would leave another copy of the CA's key in the disk's free blocks.
+        let file = self.path("ca-key.pem");
+        if let Some(key) = &joined.authority_key
+            && (file.is_symlink() || std::fs::read_to_string(&file).ok().as_ref() != Some(key))
+        {
             self.write("ca-key.pem", key, 0o600)?;
         }
         self.write("identity.pem", &format!("{}{}", joined.certificate, joined.key), 0o600)?;

@@ -16,6 +16,7 @@
 mod application;
 mod authority;
 pub mod client;
+mod erasure;
 mod files;
 mod invitation;
 mod record;
@@ -30,6 +31,7 @@ mod wire;
 pub use application::ApplicationPrefix;
 pub use authority::{Authority, Holder, MEMBER_LIFE, Pair, canonical_pem, digest_of};
 pub use client::{JoinError, JoinOrder, Joined, RenewOrder, join, leave, renew};
+pub use erasure::{erase, write_secret};
 pub use files::{Identity, IdentityError, Validity, write_durably};
 pub use invitation::{Invitation, StoredInvitation};
 pub use record::{TokenRecord, TokenRefusal};

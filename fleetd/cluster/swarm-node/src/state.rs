@@ -155,7 +155,7 @@ impl Directories {
             Some(key) => Stored::Locked(key.seal_text(PURPOSE, &serde_json::to_string(state)?)),
             None => Stored::Plain(Box::new(state.clone())),
         };
-        write(
+        write_secret(
             &self.state.join("node.json"),
             &serde_json::to_string_pretty(&Versioned { format: FORMAT, node })?,
         )
@@ -212,7 +212,7 @@ impl Directories {
 
     /// Removes all files of the node. Files that dockerd left in the same directory are kept.
     pub fn erase(&self) -> Result<()> {
-        remove(&self.state.join("node.json"))?;
+        erase(&self.state.join("node.json"))?;
         self.erase_store().and(self.conceal()).and(remove(&self.run.join("units")))?;
         remove(&self.run.join("fleet.sock"))
             .and(remove(&self.address_choice()))
@@ -224,9 +224,22 @@ impl Directories {
 
 /// Replaces a file that only its owner may read, and creates its directory.
 pub fn write(path: &Path, text: &str) -> Result<()> {
+    write_by(path, || fleet_join::write_durably(path, text.as_bytes(), 0o600))
+}
+
+/// Replaces a file as [`write`] does, and overwrites the keys that it held.
+pub(crate) fn write_secret(path: &Path, text: &str) -> Result<()> {
+    write_by(path, || fleet_join::write_secret(path, text.as_bytes()))
+}
+
+fn write_by(path: &Path, replace: impl FnOnce() -> io::Result<()>) -> Result<()> {
     let created = path.parent().map_or(Ok(()), |it| DirBuilder::new().recursive(true).mode(0o700).create(it));
-    let written = created.and_then(|()| fleet_join::write_durably(path, text.as_bytes(), 0o600));
-    written.with_context(|| format!("could not write {}", path.display()))
+    created.and_then(|()| replace()).with_context(|| format!("could not write {}", path.display()))
+}
+
+/// Removes a file or a directory that holds keys, and overwrites them.
+pub(crate) fn erase(path: &Path) -> Result<()> {
+    fleet_join::erase(path).with_context(|| format!("could not erase {}", path.display()))
 }
 
 pub(crate) fn remove(path: &Path) -> Result<()> {

@@ -188,7 +188,10 @@ pub(crate) async fn leave(client: &Client, args: &LeaveArgs) -> Result<u8, CliEr
     client.remove_machine(&id, true).await?;
     if identity.exists() {
         for name in ["identity.pem", "cert.pem", "key.pem", "ca-key.pem", "ca.pem"] {
-            let _ = std::fs::remove_file(identity.path(name));
+            let path = identity.path(name);
+            if let Err(error) = fleet_join::erase(&path) {
+                eprintln!("warning: could not erase {}: {error}", path.display());
+            }
         }
     }
     say!("Machine {id} left");

@@ -32,6 +32,32 @@ pub(super) fn authorize(users: &Users, roots: &[String], account: Option<&str>) 
     outcome
 }
 
+/// Removes the administrators' keys from a machine that has left its cluster, and so no longer learns of removed users.
+/// The keys stay if the machine has no others, because nobody could log in to it otherwise.
+pub(crate) fn revoke_all() -> Result<()> {
+    let passwd = fs::read_to_string("/etc/passwd").context("could not read /etc/passwd")?;
+    if !passwd_file::users(&passwd).any(|account| has_other_key(Path::new(&account.home))) {
+        tracing::warn!("the administrators' ssh keys stay until they expire, because there are no others");
+        return Ok(());
+    }
+    let failed = |account: &Account| format!("could not update the ssh keys of {}", account.name);
+    let revoke =
+        |account: Account| update(&account, &Users::default(), &[]).with_context(|| failed(&account));
+    let has_keys = |account: &Account| Path::new(&account.home).join(".ssh/authorized_keys").is_file();
+    let outcomes: Vec<_> = passwd_file::users(&passwd).filter(has_keys).map(revoke).collect();
+    outcomes.into_iter().collect()
+}
+
+/// Returns whether a home directory authorises a key that is not a cluster user's.
+fn has_other_key(home: &Path) -> bool {
+    let further = fs::read_dir(home.join(".ssh/authorized_keys.d")).into_iter().flatten().flatten();
+    let files = further.map(|entry| entry.path()).chain([home.join(".ssh/authorized_keys")]);
+    files.filter_map(|file| fs::read_to_string(file).ok()).any(|text| {
+        let others = ssh::authorized_keys(&text, &Users::default(), &[], 0);
+        others.lines().map(str::trim).any(|line| !line.is_empty() && !line.starts_with('#'))
+    })
+}
+
 fn update(account: &Account, users: &Users, roots: &[String]) -> Result<()> {
     let directory = Path::new(&account.home).join(".ssh");
     let file = directory.join("authorized_keys");
@@ -76,4 +102,15 @@ fn end_openssh_sessions(account: &str) -> Result<()> {
 
 fn namespaces(process: &Path) -> [Option<PathBuf>; 2] {
     ["ns/pid", "ns/net"].map(|name| fs::read_link(process.join(name)).ok())
+}
+
+#[test]
+fn an_administrators_key_is_no_other_way_in() {
+    let home = tempfile::tempdir().unwrap();
+    let write = |file: &str, text: &str| fs::write(home.path().join(".ssh").join(file), text).unwrap();
+    fs::create_dir_all(home.path().join(".ssh/authorized_keys.d")).unwrap();
+    write("authorized_keys", "# a comment\n\nssh-ed25519 A 01 rmachine-user=ops\n");
+    assert!(!has_other_key(home.path()));
+    write("authorized_keys.d/ignition", "ssh-ed25519 B rmachine web\n");
+    assert!(has_other_key(home.path()));
 }

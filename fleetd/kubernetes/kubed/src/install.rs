@@ -119,7 +119,9 @@ async fn erase() -> Result<()> {
     // If the settings file is missing, any pods on this machine belong to another kubelet.
     let settings = format!("{DIRECTORY}/settings.json");
     let pods = if Path::new(&settings).exists() { pods::remove().await } else { Ok(()) };
-    for path in [&format!("{DIRECTORY}/private"), &format!("{DIRECTORY}/programs"), RUN] {
+    let private = format!("{DIRECTORY}/private");
+    fleet_join::erase(Path::new(&private)).with_context(|| format!("could not erase {private}"))?;
+    for path in [&format!("{DIRECTORY}/programs"), RUN] {
         files::remove(path)?;
     }
     if Path::new(&unit_path()).exists() {

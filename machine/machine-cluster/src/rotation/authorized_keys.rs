@@ -15,7 +15,7 @@ const READ: &str = r#"cut -d: -f6 /etc/passwd | sort -u | while read -r home; do
 done"#;
 
 /// Returns the lines of each file of authorised keys.
-pub(super) fn read(shell: &Shell) -> Result<BTreeMap<String, Vec<String>>, Failure> {
+pub(crate) fn read(shell: &Shell) -> Result<BTreeMap<String, Vec<String>>, Failure> {
     let mut files: Vec<(String, Vec<String>)> = Vec::new();
     for line in shell.root(READ)?.lines() {
         if let Some(path) = line.strip_prefix("file:") {
@@ -28,7 +28,7 @@ pub(super) fn read(shell: &Shell) -> Result<BTreeMap<String, Vec<String>>, Failu
 }
 
 /// Replaces each file that `change` alters, and keeps its owner and mode.
-pub(super) fn edit(shell: &Shell, change: impl Fn(&[String]) -> Vec<String>) -> Result<(), Failure> {
+pub(crate) fn edit(shell: &Shell, change: impl Fn(&[String]) -> Vec<String>) -> Result<(), Failure> {
     for (path, lines) in read(shell)? {
         let changed = change(&lines);
         if changed == lines {
@@ -65,7 +65,7 @@ pub(super) fn is_from_storage_path(line: &str, listed: &[String]) -> bool {
 }
 
 /// Returns whether a line holds a cluster user's key. fleetd manages these lines, and removes them when the CA changes.
-pub(super) fn is_of_user(line: &str) -> bool {
+pub(crate) fn is_of_user(line: &str) -> bool {
     line.rsplit(' ').next().is_some_and(|comment| comment.starts_with("rmachine-user="))
 }
 

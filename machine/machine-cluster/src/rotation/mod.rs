@@ -11,7 +11,7 @@
 //! regains access automatically. While its ssh key works, it fetches a new CA over ssh. While its certificate works, it
 //! authorises its ssh key again. The old ssh keys are therefore removed both before and after the cluster's CA changes.
 
-mod authorized_keys;
+pub(crate) mod authorized_keys;
 mod engines;
 mod hand_over;
 mod journal;

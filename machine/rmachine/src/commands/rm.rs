@@ -370,7 +370,11 @@ fn remove_resources(
     if machine.origin().is_some() {
         machine.check_removal()?;
     }
-    machine.remove_resources(context.cancel())
+    machine.remove_resources(context.cancel())?;
+    if lives_on {
+        machine_cluster::former_members::give_up_login(context, &machine);
+    }
+    Ok(())
 }
 
 /// Adds docker-machine's question, and says what stays of a computer.

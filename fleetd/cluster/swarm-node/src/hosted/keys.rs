@@ -11,7 +11,7 @@ use anyhow::{Context as _, Result, bail};
 use fleet_join::{CertificateRole, Identity, Joined, canonical_pem, write_durably};
 
 use crate::Key;
-use crate::state::{Credentials, remove, write};
+use crate::state::{Credentials, erase, remove, write};
 
 const PRIVATE: [&str; 3] = ["ca-key.pem", "identity.pem", "key.pem"];
 const JOURNAL: &str = "pending.json";
@@ -114,14 +114,14 @@ impl Keys {
             let credentials = serde_json::from_slice(&bytes).with_context(failed)?;
             let write = if *directory == self.disk { Self::write_plain } else { Self::write_linked };
             write(self, &files(credentials)).with_context(failed)?;
-            remove(&journal)?;
+            erase(&journal)?;
         }
         Ok(())
     }
 
     fn write_plain(&self, files: &Joined) -> Result<()> {
         if files.authority_key.is_none() {
-            remove(&self.path("ca-key.pem"))?;
+            erase(&self.path("ca-key.pem"))?;
         }
         self.identity().save(files)?;
         remove(&self.path(SEALED)).and(remove(&self.memory))
@@ -137,6 +137,10 @@ impl Keys {
             let link = self.path(name).with_extension("new");
             remove(&link)?;
             symlink(self.memory.join(name), &link)?;
+            if name == "ca-key.pem" && !self.path(name).is_symlink() {
+                // Autolock would protect nothing if the key stayed readable in the disk's free blocks.
+                erase(&self.path(name))?;
+            }
             fs::rename(link, self.path(name))?;
         }
         write_durably(&self.path("ca.pem"), files.authority.as_bytes(), 0o644)?;
@@ -194,14 +198,14 @@ impl Keys {
     /// Deletes all files. The directory keeps the group that an administrator has given it.
     pub(crate) fn clear(&self) -> Result<()> {
         for entry in self.disk.read_dir().into_iter().flatten() {
-            remove(&entry?.path())?;
+            erase(&entry?.path())?;
         }
         remove(&self.memory)
     }
 
-    /// Removes both directories.
+    /// Removes both directories, and overwrites the keys on the disk.
     pub fn erase(&self) -> Result<()> {
-        remove(&self.disk).and(remove(&self.memory))
+        erase(&self.disk).and(remove(&self.memory))
     }
 }
 

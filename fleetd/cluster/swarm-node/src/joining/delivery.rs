@@ -13,7 +13,7 @@ use super::{REQUEST_FILE, Request, Way, lock};
 use crate::hosted::keys::Keys;
 use crate::hosted::services;
 use crate::hosted::settings::{self, Existing};
-use crate::state::remove;
+use crate::state::{erase, remove};
 
 /// The file on a former member that has its cluster's CA certificate, and so says whose backups the machine has.
 pub const FORMER_CA: &str = "/var/lib/fleet/former-ca.pem";
@@ -49,7 +49,7 @@ pub async fn receive(request: &Request) -> Result<Option<PathBuf>> {
 /// Deletes the request. Afterwards the machine changes no member of the store.
 pub async fn withdraw() -> Result<()> {
     let _lock = lock().await?;
-    remove(Path::new(REQUEST_FILE))
+    erase(Path::new(REQUEST_FILE))
 }
 
 /// Moves the store and the backups aside, since they may be a cluster's last copy. The backups stay on a manager that

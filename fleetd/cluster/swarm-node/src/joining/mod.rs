@@ -185,7 +185,7 @@ impl Request {
     }
 
     fn save(&self) -> Result<()> {
-        crate::state::write(Path::new(REQUEST_FILE), &self.to_json())
+        crate::state::write_secret(Path::new(REQUEST_FILE), &self.to_json())
     }
 }
 

@@ -14,7 +14,7 @@ use time::OffsetDateTime;
 use super::{REQUEST_FILE, Request, Way, is_pending, lock, ports};
 use crate::hosted::keys::Keys;
 use crate::hosted::settings::{self, Existing};
-use crate::state::{Credentials, remove};
+use crate::state::{Credentials, erase};
 use crate::voters::{self, url};
 
 const FLEET_PORT: u16 = 49153;
@@ -76,7 +76,7 @@ async fn advance(are_daemons_started: bool) -> Result<bool> {
 
 fn end(request: &Request) -> Result<()> {
     tracing::info!(role = %request.role(), "the request to join is finished");
-    remove(Path::new(REQUEST_FILE))
+    erase(Path::new(REQUEST_FILE))
 }
 
 fn has_certificate(request: &Request) -> Result<bool> {

@@ -133,6 +133,10 @@ impl EngineSocket {
         let _ = outcome.send(self.erase().await);
         tokio::time::sleep(EXIT_DELAY).await;
         self.server.shutdown().await;
+        // This follows the reply, because it may close the ssh connection of the caller.
+        if let Err(error) = crate::access::ssh::revoke_all() {
+            tracing::warn!(error = %format!("{error:#}"), "the cluster's administrators can still log in");
+        }
         if let Err(error) = services::disable_fleet().await {
             tracing::warn!(error = %format!("{error:#}"), "fleetd keeps running outside a cluster");
         }
