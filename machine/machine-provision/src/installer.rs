@@ -41,9 +41,33 @@ pub fn public_key(store_root: &Path) -> Result<String, DriverError> {
     }
 }
 
+/// Replaces the key pair, if there is one. Returns whether there was. Media that were written before accept only the
+/// former key.
+pub fn replace_key(store_root: &Path) -> Result<bool, DriverError> {
+    let private = private_key_path(store_root);
+    match fs::remove_file(&private) {
+        Ok(()) => public_key(store_root).map(|_| true),
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(false),
+        Err(error) => {
+            Err(DriverError::failed(format!("could not remove {}", private.display())).source(error))
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_an_existing_key_is_replaced() {
+        let dir = tempfile::tempdir().unwrap();
+        assert!(!replace_key(dir.path()).unwrap() && !private_key_path(dir.path()).exists());
+        let former = public_key(dir.path()).unwrap();
+        assert!(replace_key(dir.path()).unwrap());
+        let stored = fs::read_to_string(private_key_path(dir.path()).with_extension("pub")).unwrap();
+        assert_ne!(stored.trim(), former);
+        assert_eq!(stored.trim(), public_key(dir.path()).unwrap());
+    }
 
     #[test]
     fn simultaneous_callers_get_one_key() {

@@ -2,7 +2,7 @@
 //!
 //! | step | replaces |
 //! | --- | --- |
-//! | `ssh` | login keys, and host keys that a workstation created |
+//! | `ssh` | login keys, the installer's key, and host keys that a workstation created |
 //! | `engines` | the CA that port 2376 trusts |
 //! | `root` | the cluster's CA, and with it the join tokens and all certificates |
 //! | `kubernetes` | its CAs and its service accounts' key |
@@ -12,6 +12,7 @@
 //! authorises its ssh key again. The old ssh keys are therefore removed both before and after the cluster's CA changes.
 
 pub(crate) mod authorized_keys;
+mod bucket;
 mod engines;
 mod hand_over;
 mod journal;
@@ -209,6 +210,7 @@ impl Rotation<'_> {
         self.journal.once("kubernetes", || kubernetes::replace(self))?;
         Command::Rotate.set(self.context, self.cluster, None)?;
         self.journal.remove()?;
+        bucket::advise(self);
         // End the open ssh sessions last, because this command may itself be running in one.
         for machine in self.machines()? {
             let context = format!("open ssh connections to `{}` stay until it restarts", machine.record.name);

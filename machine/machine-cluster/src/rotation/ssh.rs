@@ -37,8 +37,15 @@ pub(super) fn held_keys(rotation: &Rotation<'_>) -> Result<Vec<String>, Failure>
     Ok(keys)
 }
 
-/// Deletes the login keys that are stored for PXE and discovery configs, so that the next configs get new keys.
+/// Deletes the login keys that are stored for PXE and discovery configs, so that the next configs get new keys. Also
+/// replaces the key of the installers, whose holder could put anything on a computer that joins later.
 pub(super) fn discard_boot_keys(rotation: &Rotation<'_>) -> Result<(), Failure> {
+    if machine_provision::installer::replace_key(rotation.context.store.root())? {
+        eprintln!(
+            "note: the installer's ssh key is replaced: write your media again with `rmachine image installer`, and restart \
+             computers that wait in the installer"
+        );
+    }
     discard_keys_of_configs(&rotation.context.store.cluster(rotation.cluster))
 }
 
