@@ -6,8 +6,8 @@
 //!
 //! Each upload's name contains two ids. The *swarm id* identifies the data. A new cluster that has the settings of a
 //! lost cluster uploads nothing until a restore has given it the lost cluster's swarm id. The *uploader id* identifies
-//! the set of machines. A cluster counts and deletes only its own uploads, because a restored copy cannot know whether
-//! the original cluster is still running.
+//! the set of machines. A cluster counts only its own uploads, because a restored copy cannot know whether the original
+//! cluster is still running. It deletes the original's only once that has [long been silent](retention::abandoned).
 
 pub mod dumps;
 mod environment;

@@ -7,6 +7,8 @@ use time::format_description::BorrowedFormatItem;
 use time::macros::format_description;
 use time::{OffsetDateTime, PrimitiveDateTime};
 
+use crate::retention::LOST_AFTER;
+
 const TIME: &[BorrowedFormatItem<'_>] = format_description!("[year][month][day]T[hour][minute][second]Z");
 const SNAPSHOT: &str = ".db";
 const ARCHIVE: &str = ".tar.gz.age";
@@ -55,6 +57,15 @@ impl Backup {
 pub fn newest_of_each(backups: &[Backup]) -> Vec<&Backup> {
     let mut seen = BTreeSet::new();
     backups.iter().rev().filter(|backup| seen.insert(backup.uploader())).collect()
+}
+
+/// Returns [`newest_of_each`] without the uploaders that a restored copy has long outlived.
+#[must_use]
+pub fn newest_of_each_living(backups: &[Backup]) -> Vec<&Backup> {
+    let is_outlived = |last: &Backup| {
+        backups.iter().any(|other| other.swarm() == last.swarm() && other.time - last.time >= LOST_AFTER)
+    };
+    newest_of_each(backups).into_iter().filter(|last| !is_outlived(last)).collect()
 }
 
 /// The name of a snapshot on a manager's disk.
@@ -109,5 +120,17 @@ mod tests {
         {
             assert_eq!(Backup::of_file(name, 0).or(Backup::of_object(name, 0)), None);
         }
+    }
+
+    #[test]
+    fn a_cluster_that_its_copy_has_long_outlived_is_no_candidate() {
+        let all = [
+            (1, "other", "x"),
+            (2, "swarm", "lost"),
+            (3, "swarm", "idle"),
+            (2 + LOST_AFTER, "swarm", "copy"),
+        ]
+        .map(|(time, swarm, uploader)| Backup::of_object(&object(time, swarm, uploader), 0).unwrap());
+        assert_eq!(newest_of_each_living(&all), [&all[3], &all[2], &all[0]]);
     }
 }

@@ -5,6 +5,8 @@
 
 use crate::names::Backup;
 
+/// The seconds without an upload after which a cluster counts as lost, if a restored copy of it still uploads.
+pub const LOST_AFTER: i64 = 30 * 86_400;
 const MAX_RESERVE: u64 = 2 << 30;
 
 /// The size and the free space of a file system, in bytes.
@@ -63,6 +65,21 @@ pub fn expired<'a>(backups: &'a [Backup], new: &str, keep: usize, budget: u64) -
     expired
 }
 
+/// Returns the positions of the backups that lost predecessors of the cluster `own` have left. `backups` has the
+/// uploader and the time of each backup of the same data. An uploader counts as lost once `own` has `keep` later
+/// backups, of which one is [`LOST_AFTER`] later. Its newest backup stays, since it may only have stopped uploading.
+#[must_use]
+pub fn abandoned(backups: &[(&str, i64)], own: &str, keep: usize) -> Vec<usize> {
+    let times = |uploader| backups.iter().filter(move |(other, _)| *other == uploader).map(|(_, time)| *time);
+    let is_abandoned = |position: &usize| {
+        let (uploader, time) = backups[*position];
+        let last = times(uploader).max().unwrap_or(time);
+        let is_superseded = times(own).filter(|time| *time > last).count() >= keep;
+        time < last && is_superseded && times(own).any(|time| time.saturating_sub(last) >= LOST_AFTER)
+    };
+    (0..backups.len()).filter(is_abandoned).collect()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -109,5 +126,16 @@ mod tests {
             }
             assert!(refusals > 0);
         }
+    }
+
+    #[test]
+    fn a_predecessor_keeps_its_backups_until_it_has_long_been_silent() {
+        let with = |later: &[(&'static str, i64)], keep| {
+            abandoned(&[&[("lost", 1), ("lost", 2), ("lost", 3), ("own", 4)], later].concat(), "own", keep)
+        };
+        assert_eq!(with(&[("own", 3 + LOST_AFTER)], 2), [0, 1]);
+        assert!(with(&[("own", 2 + LOST_AFTER)], 2).is_empty());
+        assert!(with(&[("own", 3 + LOST_AFTER)], 3).is_empty(), "its own backups are too few");
+        assert!(with(&[("lost", LOST_AFTER), ("own", 3 + LOST_AFTER)], 1).is_empty(), "the original runs");
     }
 }

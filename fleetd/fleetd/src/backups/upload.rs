@@ -48,6 +48,7 @@ impl Backups {
         let uploader = uploader(api).await?;
         let mut backups = s3.list().await?;
         check_owner(&backups, &record, &upload.bucket.location)?;
+        let abandoned = abandoned(&backups, &record, &uploader, settings.keep);
         backups.retain(|backup| backup.uploader() == Some(uploader.as_str()));
         let time = now();
         self.bucket(|schedule| schedule.found(backups.iter().map(|backup| backup.time), time));
@@ -68,7 +69,9 @@ impl Backups {
         }
         let unpruned = self.state().unpruned.clone();
         if let Some(newest) = unpruned {
-            for old in retention::expired(&backups, &newest, settings.keep, u64::MAX) {
+            for old in
+                retention::expired(&backups, &newest, settings.keep, u64::MAX).into_iter().chain(&abandoned)
+            {
                 s3.delete(&old.name).await.context("the backup was uploaded, but an old one stays")?;
             }
             self.state().unpruned = None;
@@ -83,6 +86,15 @@ impl Backups {
     fn bucket<T>(&self, change: impl FnOnce(&mut Schedule) -> T) -> T {
         change(self.state().bucket.get_or_insert_default())
     }
+}
+
+/// Returns the uploads of lost clusters that this cluster, which was restored from them, may delete.
+fn abandoned(backups: &[Backup], record: &Record, own: &str, keep: usize) -> Vec<Backup> {
+    let related =
+        Vec::from_iter(backups.iter().filter(|backup| backup.swarm() == Some(record.swarm.id.as_str())));
+    let times =
+        Vec::from_iter(related.iter().map(|backup| (backup.uploader().unwrap_or_default(), backup.time)));
+    retention::abandoned(&times, own, keep).into_iter().map(|position| related[position].clone()).collect()
 }
 
 /// Checks that this manager can upload. Returns a warning if the location belongs to another cluster.

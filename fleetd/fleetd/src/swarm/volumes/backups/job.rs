@@ -77,16 +77,23 @@ impl Node {
     }
 
     /// Deletes the backups that `new` has made obsolete. As with the store, a cluster counts only its own, because a
-    /// restored copy cannot know whether the original still runs.
+    /// restored copy cannot know whether the original still runs. Those of an original that has long been silent go too.
     pub(super) async fn prune(self: &Arc<Self>, access: &Access, new: &Backup, keep: usize) -> Result<()> {
         let writer = access.writer.clone();
         let new = new.snapshot.clone();
         let progress = Progress::default();
         let pruned = self.with_repository(access, &progress, move |repository, bridge| {
-            let own = repository.snapshots()?.into_iter().filter(|snapshot| snapshot.writer == writer);
+            let mut snapshots = repository.snapshots()?;
+            // Snapshots that a user has made with restic stay.
+            snapshots.retain(|snapshot| snapshot.writer.starts_with("rmachine-"));
+            let own = snapshots.iter().filter(|snapshot| snapshot.writer == writer);
             let expired =
                 backup_core::volumes::expired(own.map(|it| it.id.to_string()).collect(), &new, keep);
-            let expired: Vec<Id> = expired.iter().filter_map(|id| Id::parse(id)).collect();
+            let mut expired: Vec<Id> = expired.iter().filter_map(|id| Id::parse(id)).collect();
+            let times =
+                Vec::from_iter(snapshots.iter().map(|it| (it.writer.as_str(), it.time.unix_timestamp())));
+            let abandoned = backup_core::retention::abandoned(&times, &writer, keep);
+            expired.extend(abandoned.into_iter().map(|position| snapshots[position].id));
             if expired.is_empty() {
                 return Ok(());
             }
