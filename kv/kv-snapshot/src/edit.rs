@@ -82,6 +82,23 @@ impl Snapshot {
         self.apply(op::Op::DeleteRange(DeleteRangeRequest { key: key.into(), ..Default::default() }))
     }
 
+    /// Replaces the keys below `prefix` with those of `other`. Keys that have a lease are left out, as if it had
+    /// expired, because this snapshot does not know the leases of `other`.
+    ///
+    /// # Errors
+    /// Fails if the records of either snapshot are damaged.
+    pub fn copy_prefix(&mut self, other: &Self, prefix: &str) -> io::Result<()> {
+        let key = Bytes::from(prefix.to_owned());
+        let range = DeleteRangeRequest { range_end: prefix_end(&key), key, ..Default::default() };
+        self.apply(op::Op::DeleteRange(range))?;
+        for KeyValue { key, value, .. } in
+            other.get_prefix(prefix)?.into_iter().filter(|pair| pair.lease == 0)
+        {
+            self.apply(op::Op::Put(PutRequest { key, value, ..Default::default() }))?;
+        }
+        Ok(())
+    }
+
     /// Raises the revision to `revision` and drops all history, so that every watcher reads its keys again. Does
     /// nothing if the revision is that high already.
     pub fn raise_revision(&mut self, revision: i64) {

@@ -261,6 +261,7 @@ fn restart(
         testimonies: testimonies.clone(),
         keyring: &Keyring::of(context, name)?,
         lost: &lost,
+        kept_prefixes: &[],
         remainder: (Command::Recover, Some(&note)),
     };
     let replacement = Replacement::prepare(context, sources, std::slice::from_ref(chosen))?;

@@ -17,7 +17,8 @@ use machine_kubernetes::Installation;
 use machine_store::Lock;
 use machine_types::{MachineName, State};
 
-use crate::backups::source::Fetched;
+use crate::backups::application_keys;
+use crate::backups::source::{ApplicationKeys, Fetched};
 use crate::keyring::Keyring;
 use crate::member::wait_for_fleet;
 use crate::quorum::{Observation, machine_of, observe};
@@ -219,6 +220,7 @@ fn replace(
     if let Some((_, failure)) = absent.into_iter().find(|(machine, _)| !has_no_member(machine)) {
         return Err(failure);
     }
+    let kept_prefixes = kept_prefixes(context, backup, present.as_ref())?;
     let note = other_kubernetes.map(|_| Note { arguments: backup.arguments.clone(), ..Note::default() });
     let sources = Sources {
         cluster: record,
@@ -227,6 +229,7 @@ fn replace(
         testimonies: managers.iter().map(|manager| manager.testimony.clone()).collect(),
         keyring: &keyring,
         lost: &[],
+        kept_prefixes: &kept_prefixes,
         remainder: (Command::Restore, note.as_ref()),
     };
     let replacement = Replacement::prepare(context, sources, &managers).map_err(not_restored())?;
@@ -269,6 +272,30 @@ fn replace(
         eprintln!("hint: each manager keeps its former store in {}", swarm_node::restore::DIRECTORY);
     }
     Ok(())
+}
+
+/// Returns the prefixes of applications whose keys keep their present values.
+fn kept_prefixes(
+    context: &Context,
+    backup: &Fetched,
+    present: Option<&StoreCopy>,
+) -> Result<Vec<String>, Failure> {
+    let prefixes = present.map(|copy| copy.admissions.application_prefixes()).unwrap_or_default();
+    match (backup.application_keys, present) {
+        (Some(ApplicationKeys::Keep), Some(_)) => return Ok(prefixes),
+        (Some(ApplicationKeys::Keep), None) => {
+            return Err(Failure::new(
+                "no manager's store can be read, so the keys of applications cannot be kept",
+            )
+            .hint("leave out `--application-keys`"));
+        }
+        (None, Some(copy)) if !prefixes.is_empty() => {
+            let open = |bytes| replacement::open_snapshot(context, bytes);
+            application_keys::check(&prefixes, &open(&copy.bytes)?, &open(&backup.snapshot)?)?;
+        }
+        _ => {}
+    }
+    Ok(Vec::new())
 }
 
 /// Returns the CAs that may open the backup. A stopped store does not reveal that the cluster has a new CA, so the

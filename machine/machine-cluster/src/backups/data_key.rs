@@ -1,4 +1,4 @@
-//! The data key of a swarm's secrets, stored in a file beside a backup.
+//! The data key of a swarm's secrets, which a backup file holds beside its snapshot.
 //!
 //! The snapshot contains the data key only in encrypted form. Decrypting it takes the key of the cluster's CA, which a
 //! logged-in user does not store, so the data key is saved separately. Unlike the CA's key, the data key gives no
@@ -38,6 +38,29 @@ impl DataKey {
     pub(crate) fn of(&self, record: &Record) -> Option<Key> {
         if self.swarm == record.swarm.id { Key::parse(&self.key) } else { None }
     }
+
+    /// Reads the data key from the member on `machine`. It needs no quorum.
+    pub(super) fn fetch(
+        context: &Context,
+        cluster: &MachineName,
+        machine: &Machine,
+    ) -> Result<Option<Self>, Failure> {
+        let stored = Kv::call_member(context, cluster, machine, async |client| {
+            Cluster(client.clone()).local_record().await
+        })?;
+        let Some(record) = stored else { return Ok(None) };
+        let key = record.data_key(&Keyring::of(context, cluster)?.present);
+        let key = key.map_err(|error| Failure::new(format!("{error:#}")))?.text();
+        Ok(Some(Self { swarm: record.swarm.id, key }))
+    }
+
+    pub(super) fn write_beside(&self, backup: &Path) -> Result<(), Failure> {
+        Ok(machine_store::write_atomic(
+            &beside(backup),
+            serde_json::json!(self).to_string().as_bytes(),
+            0o600,
+        )?)
+    }
 }
 
 /// Writes the key file for a backup of the member on `machine`. It needs no quorum.
@@ -47,17 +70,7 @@ pub fn save(
     machine: &Machine,
     backup: &Path,
 ) -> Result<(), Failure> {
-    let stored = Kv::call_member(context, cluster, machine, async |client| {
-        Cluster(client.clone()).local_record().await
-    })?;
-    let Some(record) = stored else { return Ok(()) };
-    let key = record.data_key(&Keyring::of(context, cluster)?.present);
-    let key = key.map_err(|error| Failure::new(format!("{error:#}")))?.text();
-    let saved = DataKey { swarm: record.swarm.id, key };
-    let path = beside(backup);
-    machine_store::write_atomic(&path, serde_json::json!(saved).to_string().as_bytes(), 0o600)?;
-    eprintln!("saved the key of its swarm secrets to {}; keep that file secret", path.display());
-    Ok(())
+    DataKey::fetch(context, cluster, machine)?.map_or(Ok(()), |key| key.write_beside(backup))
 }
 
 fn beside(backup: &Path) -> PathBuf {

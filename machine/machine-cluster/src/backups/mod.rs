@@ -1,6 +1,8 @@
 //! Manages the automatic backups that a cluster's managers take. Nothing about them is stored on the workstation.
 
+pub(crate) mod application_keys;
 pub mod data_key;
+pub mod file;
 pub mod source;
 
 use std::collections::BTreeMap;

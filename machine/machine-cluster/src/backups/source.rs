@@ -17,6 +17,7 @@ use machine_control::tasks::runtime;
 use machine_provision::quote;
 use swarm_api::volumes::Volume;
 
+pub use super::application_keys::ApplicationKeys;
 use super::data_key::DataKey;
 use crate::{kubernetes, replacement};
 
@@ -31,12 +32,17 @@ pub struct Fetched {
     pub(crate) authority: Option<String>,
     pub(crate) data_key: Option<DataKey>,
     pub(crate) kubernetes: Option<Vec<u8>>,
+    pub(crate) application_keys: Option<ApplicationKeys>,
 }
 
 impl Fetched {
     /// Reads a file written by `cluster backup` or `kvctl snapshot save`.
     pub fn from_file(file: &Path) -> Result<Self, Failure> {
         let fetched = Self::new(file.display().to_string(), machine_store::read(file)?)?;
+        // The files beside a backup that has its own keys may be left from an earlier backup.
+        if fetched.data_key.is_some() || fetched.kubernetes.is_some() {
+            return Ok(fetched);
+        }
         Ok(Self { kubernetes: kubernetes::backup::read(file)?, data_key: DataKey::read(file)?, ..fetched })
     }
 
@@ -88,6 +94,17 @@ impl Fetched {
         &self.origin
     }
 
+    /// Chooses what happens to the keys of applications. Without a choice, a restore refuses to roll back an election.
+    #[must_use]
+    pub fn with_application_keys(mut self, choice: ApplicationKeys) -> Self {
+        self.arguments.push_str(match choice {
+            ApplicationKeys::Keep => " --application-keys keep",
+            ApplicationKeys::Restore => " --application-keys restore",
+        });
+        self.application_keys = Some(choice);
+        self
+    }
+
     /// Removes the floating addresses from the backup, so that a restored copy leaves them to the original cluster.
     pub fn without_addresses(self, context: &Context) -> Result<Self, Failure> {
         let mut snapshot = replacement::open_snapshot(context, &self.snapshot)?;
@@ -121,13 +138,17 @@ impl Fetched {
             return Err(Failure::new(format!("{origin} is not a backup of a store, or is damaged"))
                 .hint("use a file from `rmachine cluster backup` or `kvctl snapshot save`"));
         }
+        // serde's message could quote a key.
+        let (snapshot, keys) = super::file::decode(snapshot)
+            .map_err(|_| Failure::new(format!("the keys in {origin} are damaged")))?;
         Ok(Self {
             arguments: origin.clone(),
             origin,
             snapshot,
             authority: None,
-            data_key: None,
-            kubernetes: None,
+            data_key: keys.swarm,
+            kubernetes: keys.kubernetes.map(String::into_bytes),
+            application_keys: None,
         })
     }
 }
@@ -159,7 +180,7 @@ fn choose(bucket: &Bucket) -> Result<(Bucket, String), Failure> {
     }
     let location = &bucket.location;
     let backups = list(bucket)?;
-    match names::newest_of_each(&backups).as_slice() {
+    match names::newest_of_each_living(&backups).as_slice() {
         [] => Err(Failure::new(format!("{location} has no backups"))
             .hint("name the whole prefix that they went to")),
         [newest] => Ok((place, newest.name.clone())),

@@ -1,6 +1,5 @@
-//! Backs up Kubernetes' keys and settings. Kubernetes' objects are in kv's snapshot, whose format is fixed, so the keys
-//! and settings go into a second file. Without that file, Secrets cannot be read, and tokens and certificates are
-//! invalid.
+//! Backs up Kubernetes' keys and settings. Kubernetes' objects are in kv's snapshot, but without the keys, Secrets cannot
+//! be read, and tokens and certificates are invalid.
 //!
 //! The cluster and the backup may have different Kubernetes installations. In that case, a restore removes the current
 //! installation, replaces the store, and then sets up the installation from the backup.
@@ -41,11 +40,20 @@ pub fn save(context: &Context, name: &MachineName, backup: &Path) -> Result<(), 
 
 /// Writes Kubernetes' keys and settings beside a backup. Returns whether the cluster has Kubernetes.
 fn write(context: &Context, name: &MachineName, backup: &Path) -> Result<bool, Failure> {
-    let Some(record) = installed(context, name)? else { return Ok(false) };
-    let installation = directory(context, name).installation(&record.settings)?;
-    let text = serde_json::to_vec_pretty(&installation).expect("an installation is plain JSON");
-    machine_store::write_atomic(&beside(backup), &text, 0o600)?;
+    let Some(text) = text(context, name)? else { return Ok(false) };
+    write_beside(backup, &text)?;
     Ok(true)
+}
+
+/// Returns Kubernetes' keys and settings in JSON, if the cluster has Kubernetes.
+pub(crate) fn text(context: &Context, name: &MachineName) -> Result<Option<String>, Failure> {
+    let Some(record) = installed(context, name)? else { return Ok(None) };
+    let installation = directory(context, name).installation(&record.settings)?;
+    Ok(Some(serde_json::to_string_pretty(&installation).expect("an installation is plain JSON")))
+}
+
+pub(crate) fn write_beside(backup: &Path, text: &str) -> Result<(), Failure> {
+    Ok(machine_store::write_atomic(&beside(backup), text.as_bytes(), 0o600)?)
 }
 
 /// Moves the Kubernetes key file when the backup `from` replaces the backup `to`. If `from` has no key file, removes

@@ -110,3 +110,23 @@ pub(crate) fn open(context: &Context, bytes: &[u8]) -> Result<Snapshot, Failure>
     };
     open().map_err(|error| Failure::because("could not read the snapshot", &error))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_second_copy_keeps_the_first() {
+        let dir = tempfile::tempdir().unwrap();
+        for bytes in [b"one", b"two"] {
+            let machine = "a".parse().unwrap();
+            let copy =
+                StoreCopy { machine, bytes: bytes.into(), revision: 2, admissions: Admissions::default() };
+            copy.save(&dir.path().join("before-restore.db")).unwrap();
+        }
+        let read = |entry: io::Result<std::fs::DirEntry>| std::fs::read(entry.unwrap().path()).unwrap();
+        let mut contents = Vec::from_iter(std::fs::read_dir(dir.path()).unwrap().map(read));
+        contents.sort();
+        assert_eq!(contents, [b"one", b"two"]);
+    }
+}

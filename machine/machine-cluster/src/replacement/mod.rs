@@ -43,6 +43,8 @@ pub(crate) struct Sources<'a> {
     pub(crate) keyring: &'a Keyring,
     /// The machines that the operation removes from the cluster.
     pub(crate) lost: &'a [MachineName],
+    /// The prefixes whose keys are taken from `present`.
+    pub(crate) kept_prefixes: &'a [String],
     /// The command that replaces the store, and what it still has to do once the new store serves.
     pub(crate) remainder: (Command, Option<&'a Note>),
 }
@@ -104,6 +106,14 @@ impl<'a> Replacement<'a> {
             }
         };
         edit(&mut snapshot).map_err(damaged)?;
+        if let Some(present) = sources.present
+            && !sources.kept_prefixes.is_empty()
+        {
+            let present = copies::open(context, &present.bytes)?;
+            for prefix in sources.kept_prefixes {
+                snapshot.copy_prefix(&present, prefix).map_err(damaged)?;
+            }
+        }
         snapshot.raise_revision(revision);
 
         let address =

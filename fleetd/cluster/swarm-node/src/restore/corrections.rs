@@ -180,6 +180,16 @@ impl Admissions {
         self.below(keys::APPLICATIONS).next().is_some()
     }
 
+    /// Returns the key prefixes for which applications have got certificates.
+    #[must_use]
+    pub fn application_prefixes(&self) -> Vec<String> {
+        let prefix = |serial| {
+            let record: Value = self.get(&format!("{}{serial}", keys::APPLICATIONS))?;
+            record["prefix"].as_str().map(str::to_owned)
+        };
+        Vec::from_iter(BTreeSet::from_iter(self.below(keys::APPLICATIONS).filter_map(prefix)))
+    }
+
     /// Returns whether the machine `id` was removed from the cluster.
     #[must_use]
     pub fn is_removed(&self, id: &str) -> bool {

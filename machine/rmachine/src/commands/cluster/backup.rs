@@ -5,8 +5,9 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::Args;
+use machine_cluster::backups::file::BackupFile;
 use machine_cluster::quorum::{no_majority, observe};
-use machine_cluster::{backup, cluster, keys, kubernetes, moved};
+use machine_cluster::{backup, cluster, moved};
 use machine_control::context::Context;
 use machine_control::failure::Failure;
 use machine_control::machine::Machine;
@@ -19,14 +20,24 @@ pub(super) struct Backup {
     name: MachineName,
     /// File to write, or - for standard output
     file: PathBuf,
+    /// Replace the file even if it is not a backup of this cluster
+    #[arg(long)]
+    overwrite: bool,
+    /// Leave out the keys that decrypt the secrets of the swarm and of Kubernetes
+    #[arg(long)]
+    without_keys: bool,
 }
 
-pub(super) fn backup(context: &Context, Backup { name, file }: &Backup) -> Result<ExitCode, Failure> {
+pub(super) fn backup(context: &Context, args: &Backup) -> Result<ExitCode, Failure> {
+    let Backup { name, file, .. } = args;
     let is_piped = file.as_os_str() == "-";
     if is_piped && io::stdout().is_terminal() {
         return Err(
             Failure::new("a backup is not written to a terminal").hint("name a file, or redirect the output")
         );
+    }
+    if !is_piped {
+        backup::check_destination(file)?;
     }
     moved::follow_cluster(context, name);
     let observation = observe(context, &cluster::load(context, name)?)?;
@@ -35,39 +46,26 @@ pub(super) fn backup(context: &Context, Backup { name, file }: &Backup) -> Resul
         eprintln!("warning: {}: the backup may lack the latest writes", observation.quorum);
     }
     let machine = Machine::load(context, source)?;
+    let mut backup = BackupFile::take(context, name, &machine)?;
+    // A backup that lacks a key is better than none, so this failure is reported last.
+    let keys = if args.without_keys { Ok(()) } else { backup.add_keys(context, name, &machine) };
+    let has_keys = backup.has_keys();
     if is_piped {
-        print(context, name, &machine)?;
+        let mut output = io::stdout().lock();
+        output
+            .write_all(&backup.encode())
+            .and_then(|()| output.flush())
+            .map_err(|error| Failure::because("could not write the backup to standard output", &error))?;
     } else {
-        backup::save(context, name, &machine, file)?;
+        if !args.overwrite {
+            backup.check_may_replace(context, file)?;
+        }
+        backup.write_side_files(context, name, file)?;
+        machine_store::write_atomic(file, &backup.encode(), 0o600)?;
         eprintln!("saved revision {revision} of cluster `{name}` to {}", file.display());
-        kubernetes::backup::save(context, name, file)?;
     }
-    let directory = context.store.cluster(name);
-    if keys::is_login(&directory) && is_piped {
-        eprintln!("warning: if all managers are lost, the swarm secrets in this backup cannot be read");
-        eprintln!("hint: name a file, and their key is saved beside it");
-    } else if keys::is_login(&directory) {
-        machine_cluster::backups::data_key::save(context, name, &machine, file)
-            .map_err(|failure| failure.within("the backup lacks the key of its swarm secrets"))?;
-    } else {
-        eprintln!(
-            "hint: keep a copy of {} too: swarm secrets can be read only with its CA key",
-            directory.display()
-        );
+    if has_keys {
+        eprintln!("hint: keep the backup secret: it holds the keys of the cluster's secrets");
     }
-    Ok(ExitCode::SUCCESS)
-}
-
-/// Writes a backup to standard output. Prints nothing unless the snapshot is complete.
-fn print(context: &Context, name: &MachineName, machine: &Machine) -> Result<(), Failure> {
-    if kubernetes::installed(context, name)?.is_some() {
-        return Err(
-            Failure::new("the backup of a cluster with Kubernetes consists of two files").hint("name a file")
-        );
-    }
-    let failed = |error: io::Error| Failure::because("could not write the backup to standard output", &error);
-    let path = tempfile::NamedTempFile::new_in(context.store.cluster(name)).map_err(failed)?.into_temp_path();
-    backup::save(context, name, machine, &path)?;
-    let mut file = std::fs::File::open(path).map_err(failed)?;
-    io::copy(&mut file, &mut io::stdout()).and_then(|_| io::stdout().flush()).map_err(failed)
+    keys.map(|()| ExitCode::SUCCESS)
 }

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::Args;
-use machine_cluster::backups::source::Fetched;
+use machine_cluster::backups::source::{ApplicationKeys, Fetched};
 use machine_cluster::{backups, cluster, moved, restore};
 use machine_control::context::Context;
 use machine_control::failure::Failure;
@@ -29,6 +29,10 @@ pub(super) struct Restore {
     /// Manager that has the backup on its disk
     #[arg(long, value_name = "MACHINE", conflicts_with = "key")]
     from: Option<MachineName>,
+    /// Whether the prefixes of `cluster cert issue` keep their present keys
+    /// [default: restore, but refuse to roll back a lock or an election]
+    #[arg(long, value_parser = ["keep", "restore"], value_name = "keep|restore", hide_possible_values = true)]
+    application_keys: Option<String>,
     #[command(flatten)]
     provider: Provider,
     #[command(flatten)]
@@ -49,6 +53,15 @@ pub(super) fn run(context: &Context, args: &Restore) -> Result<ExitCode, Failure
 }
 
 fn fetch(context: &Context, args: &Restore) -> Result<Fetched, Failure> {
+    let backup = read(context, args)?;
+    Ok(match args.application_keys.as_deref() {
+        None => backup,
+        Some("keep") => backup.with_application_keys(ApplicationKeys::Keep),
+        Some(_) => backup.with_application_keys(ApplicationKeys::Restore),
+    })
+}
+
+fn read(context: &Context, args: &Restore) -> Result<Fetched, Failure> {
     let source = args.file.to_string_lossy();
     if source.starts_with("s3://") {
         return download(context, args, &source);

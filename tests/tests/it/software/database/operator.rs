@@ -3,7 +3,7 @@
 
 use std::path::PathBuf;
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, ensure};
 use serde_json::Value;
 use system_tests::debian_root;
 
@@ -90,7 +90,14 @@ impl Operator for OnMachines<'_> {
     }
 
     fn restore(&self) -> Result<()> {
-        self.rmachine(&["cluster", "restore", "-f", self.site.cluster.name, &backup_file(self.site)])
+        let file = backup_file(self.site);
+        let restore =
+            ["cluster", "restore", "-f", self.site.cluster.name, &file, "--application-keys=restore"];
+        ensure!(
+            self.rmachine(&restore[..5]).is_err(),
+            "Patroni's election was rolled back without a request"
+        );
+        self.rmachine(&restore)
     }
 }
 

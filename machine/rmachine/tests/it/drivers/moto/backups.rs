@@ -90,6 +90,44 @@ fn the_bucket_and_the_key_bring_back_a_lost_cluster() {
 
 #[test]
 #[ignore = "needs root and moto: `cargo xtask test` provides for it"]
+fn a_piped_backup_is_complete_and_replaces_no_other_file() {
+    let Some(cloud) = Cloud::start() else { return };
+    cloud.create_prod("a");
+    cloud.eventually(&format!("echo sesame | {DOCKER} secret create password -"));
+    cloud.ok(
+        "rmachine cluster backup prod - > prod.db; rmachine cluster backup prod again.db; echo mine > notes",
+    );
+    cloud.ok("rmachine cluster backup prod again.db");
+    fails(&cloud, "rmachine cluster backup prod notes", "is not a backup");
+    cloud.ok("grep mine notes; rmachine cluster backup prod notes --overwrite; kvctl snapshot status notes");
+
+    cloud.ok("rmachine cluster rm -f prod; rm -r .rmachine");
+    cloud.create_prod("a");
+    fails(&cloud, "rmachine cluster backup prod prod.db", "a backup of another cluster");
+    cloud.ok(&format!("rmachine cluster restore -f prod prod.db; rmachine ssh a '{IMPORT_BUSYBOX}'"));
+    cloud.eventually(&format!(
+        "{DOCKER} service create -d --no-resolve-image --secret password localhost/box busybox sleep 600"
+    ));
+    cloud
+        .eventually("rmachine ssh a 'docker exec $(docker ps -q) busybox grep sesame /run/secrets/password'");
+    cloud.ok("rmachine cluster backup prod prod.db");
+    an_election_is_rolled_back_only_on_request(&cloud);
+}
+
+fn an_election_is_rolled_back_only_on_request(cloud: &Cloud) {
+    cloud.ok("rmachine cluster cert issue prod db --prefix /db/ > /dev/null; rmachine kvctl put /db/sync old
+         rmachine cluster backup prod prod.db; rmachine kvctl put /db/sync new
+         rmachine kvctl put /db/leader b --lease $(rmachine kvctl lease grant 600 | cut -d ' ' -f 2)");
+    let restore = "rmachine cluster restore -f prod prod.db";
+    fails(cloud, restore, "holds a lock or an election below /db/");
+    for (choice, value) in [("keep", "new"), ("restore", "old")] {
+        cloud.ok(&format!("{restore} --application-keys {choice}"));
+        assert_eq!(cloud.ok("rmachine kvctl get --prefix /db/ --print-value-only"), value);
+    }
+}
+
+#[test]
+#[ignore = "needs root and moto: `cargo xtask test` provides for it"]
 fn a_file_with_kubernetes_is_applied_and_then_restored() {
     let Some(cloud) = Cloud::start() else { return };
     super::kubernetes::add_tools(&cloud);
