@@ -45,9 +45,10 @@ impl View {
         view
     }
 
-    /// Returns the machines that have assigned units but are not registered.
+    /// Returns the machines that are not registered, and whose units the next pass would take away.
     pub(crate) fn absent_machines(&self) -> BTreeSet<&str> {
-        let named = self.assigned.values().map(|(machine, _)| machine.as_str());
+        let movable = self.assigned.iter().filter(|(name, _)| !self.cluster.awaits_lost_machine(name));
+        let named = movable.map(|(_, (machine, _))| machine.as_str());
         named.filter(|machine| !self.records.contains_key(*machine)).collect()
     }
 
@@ -119,6 +120,8 @@ impl View {
         match Placement::of(&name, &unit.options) {
             Ok(placement) => {
                 self.cluster.set_unit(UnitSpec { name: name.clone(), placement, target: unit.target });
+                let kind = unit.options.values("Service", "Type").next_back();
+                self.cluster.set_is_job(&name, kind.is_some_and(|kind| kind == "oneshot"));
             }
             // The API rejects a unit with invalid placement options. If such a unit was written directly to the store,
             // it is never scheduled.
@@ -303,5 +306,25 @@ mod tests {
         assert_eq!(moves[0].from.as_deref(), Some("m1"));
         assert_eq!(moves[0].to.as_ref().map(|(machine, _)| machine.as_str()), Some("m2"));
         assert!(view.absent_machines().is_empty());
+    }
+
+    #[test]
+    fn a_pinned_job_stays_assigned_while_its_machine_is_lost() {
+        let job =
+            |target| unit("[Service]\nType=oneshot\nExecStart=/bin/true\n[X-Fleet]\nMachineID=m1\n", target);
+        let mut view = View::default();
+        let machine = || Change::Machine("m1".into(), Some(MachineRecord::default()));
+        view.apply(machine());
+        view.apply(Change::Unit(name("a.service"), Some(job(TargetState::Launched))));
+        assert_eq!(view.moves().len(), 1);
+        for change in [Change::Machine("m1".into(), None), machine(), Change::Machine("m1".into(), None)] {
+            let is_back = matches!(change, Change::Machine(_, Some(_)));
+            view.apply(change);
+            assert_eq!(view.moves(), []);
+            assert_eq!(view.cluster.units_on(&"m1".into()).count(), usize::from(is_back));
+            assert!(view.absent_machines().is_empty());
+        }
+        view.apply(Change::Unit(name("a.service"), Some(job(TargetState::Inactive))));
+        assert_eq!(view.moves(), [Move { unit: name("a.service"), from: Some("m1".into()), to: None }]);
     }
 }

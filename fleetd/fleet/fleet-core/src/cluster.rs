@@ -66,6 +66,8 @@ pub struct Cluster {
     pub(crate) unschedulable: BTreeSet<UnitName>,
     /// The resources that swarm tasks and plain containers reserve on each machine.
     pub(crate) reserved_by_tasks: BTreeMap<MachineId, Resources>,
+    /// The units that run once and finish.
+    jobs: BTreeSet<UnitName>,
     free_slots: Vec<Slot>,
 }
 
@@ -142,10 +144,10 @@ impl Cluster {
         };
         self.by_id.insert(id.clone(), slot);
         self.index_load(slot);
-        // A unit whose machine is lost stays dirty until a pass takes it off that machine.
+        // A unit whose machine is lost stays dirty until a pass takes it off that machine. A job may never leave.
         let returning: Vec<UnitName> = self
             .dirty
-            .iter()
+            .union(&self.jobs)
             .filter_map(|name| self.units.get(name))
             .filter(|unit| unit.lost_machine.as_ref() == Some(&id))
             .map(|unit| unit.spec.name.clone())
@@ -180,7 +182,9 @@ impl Cluster {
         let (machine, lost) = self.units.get(&name).map_or((None, None), |unit| {
             (unit.slot.map(|slot| self.entry(slot).machine.id.clone()), unit.lost_machine.clone())
         });
+        let is_job = self.jobs.contains(&name);
         self.remove_unit(&name);
+        self.jobs.extend(is_job.then(|| name.clone()));
         for glob in &spec.placement.conflicts {
             if self.conflicts.declare(glob) {
                 Self::index_matches(&mut self.conflicts, &self.units, glob);
@@ -202,6 +206,26 @@ impl Cluster {
             self.set_assignment(&name, Some(&machine));
         }
         self.touch(&name);
+    }
+
+    /// Records whether a known unit runs once and finishes.
+    pub fn set_is_job(&mut self, name: &UnitName, is_job: bool) {
+        let has_changed = if is_job { self.jobs.insert(name.clone()) } else { self.jobs.remove(name) };
+        if has_changed {
+            self.dirty.insert(name.clone());
+        }
+    }
+
+    /// Returns whether a unit is a job that stays assigned to its lost machine. The job can run nowhere else, and a new
+    /// assignment would make the machine run it a second time.
+    #[must_use]
+    pub fn awaits_lost_machine(&self, name: &UnitName) -> bool {
+        let Some(UnitEntry { spec, lost_machine: Some(machine), .. }) = self.units.get(name) else {
+            return false;
+        };
+        self.jobs.contains(name)
+            && spec.placement.machine_id.is_some()
+            && spec.placement.wants_machine(&machine.0)
     }
 
     fn index_matches(index: &mut GlobIndex, units: &BTreeMap<UnitName, UnitEntry>, glob: &str) {
@@ -230,6 +254,7 @@ impl Cluster {
             }
         }
         self.globals.remove(name);
+        self.jobs.remove(name);
         self.dirty.remove(name);
         self.unschedulable.remove(name);
         self.wake_followers(name);

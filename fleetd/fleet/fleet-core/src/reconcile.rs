@@ -109,6 +109,7 @@ fn next_undecided(cluster: &Cluster, tried: &std::collections::BTreeMap<UnitName
 fn wants_machine(cluster: &Cluster, name: &UnitName) -> bool {
     cluster.units.get(name).is_some_and(|unit| {
         unit.slot.is_none()
+            && unit.lost_machine.is_none()
             && unit.spec.target != TargetState::Inactive
             && !unit.spec.placement.global
             && !unit.spec.name.is_template()
@@ -124,6 +125,7 @@ fn must_leave(cluster: &Cluster, name: &UnitName) -> Option<(MachineId, Reason)>
         Reason::Inactive
     } else {
         match unit.slot {
+            None if cluster.awaits_lost_machine(name) => return None,
             None => Reason::MachineLost,
             // If two units cannot share a machine, the unit that is checked first leaves, and the other may stay.
             Some(slot) => Reason::Obstacle(obstacle(cluster, &unit.spec, slot)?),
