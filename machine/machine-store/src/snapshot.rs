@@ -87,6 +87,12 @@ impl Snapshots {
         Ok(draft.finish()?)
     }
 
+    /// Gives a snapshot a name that no other snapshot has.
+    pub fn rename(&self, name: &str, new: &str) -> Result<(), StoreError> {
+        let path = self.dir.join(new);
+        fs::rename(self.dir.join(name), &path).map_err(|source| StoreError::Write { path, source })
+    }
+
     /// Removes a snapshot.
     pub fn remove(&self, name: &str) -> Result<(), StoreError> {
         let path = self.dir.join(name);

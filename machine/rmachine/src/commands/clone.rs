@@ -1,5 +1,7 @@
 //! `rmachine clone`: creates a machine with a copy of another machine's data and a new identity.
 
+mod databases;
+
 use std::process::ExitCode;
 
 use clap::Args;
@@ -28,11 +30,14 @@ pub(crate) struct Clone {
     /// Start the copy
     #[arg(long)]
     start: bool,
+    /// Share a directory with the copy even if it holds a database
+    #[arg(long)]
+    share_databases: bool,
 }
 
 pub(crate) fn run(context: &Context, args: &Clone) -> Result<ExitCode, Failure> {
     let new = &args.new;
-    copy(context, &known(&args.name)?, new)?;
+    copy(context, &known(&args.name)?, args)?;
     if args.start {
         return start_all(context, std::slice::from_ref(new), READY_LIMIT);
     }
@@ -40,7 +45,8 @@ pub(crate) fn run(context: &Context, args: &Clone) -> Result<ExitCode, Failure> 
     Ok(ExitCode::SUCCESS)
 }
 
-fn copy(context: &Context, name: &MachineName, new: &MachineName) -> Result<(), Failure> {
+fn copy(context: &Context, name: &MachineName, args: &Clone) -> Result<(), Failure> {
+    let new = &args.new;
     refuse_taken(context, new)?;
     let (mut source, _lock) = locked(context, name)?;
     let _new_lock = context.lock(new)?;
@@ -49,6 +55,9 @@ fn copy(context: &Context, name: &MachineName, new: &MachineName) -> Result<(), 
     let driver = source.driver.copied(new, id)?;
     refuse_unfinished(&source)?;
     refuse_member(&source, "a second one like it")?;
+    if !args.share_databases {
+        refuse_shared_database(&source, new)?;
+    }
     identity::require(context, &source)?;
     let printer = Printer::new(new);
     context.store.sweep();
@@ -67,6 +76,23 @@ fn copy(context: &Context, name: &MachineName, new: &MachineName) -> Result<(), 
          share: `rmachine mount -u DIR {new}`"
     );
     shares::warn_of_uncopied(&source, &printer, &consequence);
+    Ok(())
+}
+
+fn refuse_shared_database(source: &Machine, new: &MachineName) -> Result<(), Failure> {
+    let name = &source.record.name;
+    for share in source.driver.directories().iter().filter(|share| !share.read_only) {
+        let Some(database) = databases::find(&share.source) else { continue };
+        return Err(Failure::new(format!(
+            "{} holds a database, which `{name}` and `{new}` would corrupt if both ran it",
+            database.display()
+        ))
+        .hint(format!(
+            "add `--share-databases`; then run only one of them, or remove the copy's share before you start it: \
+             `rmachine mount -u {} {new}`",
+            share.source.display()
+        )));
+    }
     Ok(())
 }
 

@@ -1,5 +1,6 @@
 //! `rmachine snapshot` and `restore`: save and restore the contents of a machine's disk.
 
+mod replaced;
 pub(crate) mod shares;
 
 use std::path::Path;
@@ -24,8 +25,6 @@ use super::force::Confirmed;
 use crate::start::bring_up;
 use crate::table::align;
 
-/// The name of the snapshot in which a restore saves the replaced disk.
-const BEFORE_RESTORE: &str = "before-restore";
 const STATE_LIMIT: Duration = Duration::from_secs(10);
 /// How long to wait for a machine to flush its pending writes.
 const SYNC_LIMIT: Duration = Duration::from_secs(20);
@@ -232,20 +231,18 @@ pub(crate) fn restore(context: &Context, args: &Restore) -> Result<ExitCode, Fai
         printer.step("stopping");
         machine.drive(context, &printer, READY_LIMIT, |driver, session| driver.stop(session))?;
     }
-    let old = Snapshot { name: BEFORE_RESTORE.into(), created: now(), running: false, size: 0 };
-    let from = all.disk(&args.snapshot);
-    shares::warn_of_missing(&machine, &from);
+    shares::warn_of_missing(&machine, &all.disk(&args.snapshot));
     printer.step("copying the snapshot's disk");
-    all.make(&old, |old| {
+    replaced::restore(&all, &args.snapshot, |from, old| {
         shares::record(&machine, old)?;
         machine
-            .drive(context, &printer, READY_LIMIT, |driver, session| driver.replace_disk(session, &from, old))
+            .drive(context, &printer, READY_LIMIT, |driver, session| driver.replace_disk(session, from, old))
     })?;
     // The machine's keys or name may have changed since the snapshot was taken.
     identity::write(context, &machine, ignition::stored(&machine)?.as_ref(), false)?;
     printer.step(&format!("snapshot {} is restored", args.snapshot));
     shares::warn_of_uncopied(&machine, &printer, "the restored containers find that data as it is now");
-    eprintln!("hint: what was there before is the snapshot {BEFORE_RESTORE}, until the next restore");
+    eprintln!("hint: what was there before is the snapshot {}", replaced::NEWEST);
     if args.restart {
         bring_up(context, &mut machine, &printer, READY_LIMIT)?;
         printer.step("started");
