@@ -67,6 +67,10 @@ pub(crate) struct Apply {
     /// start without this old one; may be repeated
     #[arg(long, value_name = "VOLUME")]
     start_empty: Vec<String>,
+    /// Install the file's release even on a machine that has updated itself to a
+    /// newer one
+    #[arg(long)]
+    allow_downgrade: bool,
     /// Rebuild a lost cluster: create the machines, restore the store and the
     /// volumes from the file's bucket, and then apply the rest
     #[arg(long, requires = "key", conflicts_with = "machines_only")]

@@ -77,7 +77,8 @@ pub(super) fn read(input: &Input) -> Result<Option<Settings>, Failure> {
 /// Returns the cluster's settings. Whether it uploads volumes counts only if the file says so.
 pub(super) fn observe(run: &Run<'_>) -> Result<Object, Failure> {
     let mut present = backups::settings(run.context, run.cluster)?;
-    if let (Some(upload), false) = (&mut present.upload, decides_volumes(run.input)) {
+    check_omissions(&present, run.cluster.as_str(), |key| has_key(run.input, key))?;
+    if let (Some(upload), false) = (&mut present.upload, has_key(run.input, "volumes")) {
         upload.volumes = true;
     }
     Ok(object(&present))
@@ -85,7 +86,7 @@ pub(super) fn observe(run: &Run<'_>) -> Result<Object, Failure> {
 
 pub(super) fn store(run: &Run<'_>) -> Result<(), Failure> {
     let Some(mut settings) = run.input.backups.clone() else { return Ok(()) };
-    let is_decided = decides_volumes(run.input);
+    let is_decided = has_key(run.input, "volumes");
     if let (Some(upload), false) = (&mut settings.upload, is_decided) {
         upload.volumes =
             backups::settings(run.context, run.cluster)?.upload.is_none_or(|present| present.volumes);
@@ -97,10 +98,54 @@ pub(super) fn store(run: &Run<'_>) -> Result<(), Failure> {
     Ok(())
 }
 
-fn decides_volumes(input: &Input) -> bool {
-    input.file.backups.iter().flat_map(|(settings, _)| settings).any(|setting| setting.flag == "volumes")
+/// Fails if the default of a key that the file omits would stop the uploads or delete backups.
+fn check_omissions(present: &Settings, cluster: &str, has_key: impl Fn(&str) -> bool) -> Result<(), Failure> {
+    if let Some(upload) = &present.upload
+        && !has_key("to")
+    {
+        return Err(Failure::new(format!(
+            "`backups` has no `to`, so cluster `{cluster}` would stop uploading to {}",
+            upload.bucket.location
+        ))
+        .hint(format!(
+            "add the bucket to the file, or first run `rmachine cluster backups set {cluster} --no-upload`"
+        )));
+    }
+    let default = Settings::default().keep;
+    if present.keep > default && !has_key("keep") {
+        return Err(Failure::new(format!(
+            "`backups` has no `keep`, so cluster `{cluster}` would delete all but {default} of its {} backups",
+            present.keep
+        ))
+        .hint(format!("write `keep: {}` or `keep: {default}`", present.keep)));
+    }
+    Ok(())
+}
+
+fn has_key(input: &Input, key: &str) -> bool {
+    input.file.backups.iter().flat_map(|(settings, _)| settings).any(|setting| setting.flag == key)
 }
 
 pub(super) fn object(settings: &Settings) -> Object {
     Object::new(Kind::Backups, "", serde_json::json!(settings).to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_omitted_key_neither_stops_uploads_nor_deletes_backups() {
+        let mut present = Settings::default();
+        let refusal = |present: &Settings, keys: &[&str]| {
+            check_omissions(present, "prod", |key| keys.contains(&key)).err().map(|failure| failure.message)
+        };
+        assert_eq!(refusal(&present, &[]), None);
+        let bucket = Bucket::new("s3://backups/prod".parse().unwrap(), "id".into(), "secret".into());
+        present.upload = Some(Upload::new(bucket, &backup_store::encryption::generate().1).unwrap());
+        present.keep = 100;
+        assert!(refusal(&present, &["keep"]).unwrap().contains("stop uploading to s3://backups/prod"));
+        assert!(refusal(&present, &["to"]).unwrap().contains("all but 14 of its 100"));
+        assert_eq!(refusal(&present, &["to", "keep"]), None);
+    }
 }

@@ -1,5 +1,7 @@
 //! Finds what would make a later step fail, before the first step changes anything. Drivers query their providers here.
 
+use std::net::Ipv4Addr;
+
 use apply_core::file::Group;
 use apply_core::{Kind, Plan, Step};
 use machine_cluster::routing::Network;
@@ -15,6 +17,7 @@ use super::host::JOINED;
 use super::observe::has_record;
 use super::{Run, existing, steps, users};
 use crate::commands::create::{Create, from_file};
+use crate::commands::upgrade::comparison::undoes_own_update;
 use crate::commands::{set, tools};
 
 pub(super) fn before_plan(run: &Run<'_>, plan: &Plan) -> Result<(), Failure> {
@@ -30,6 +33,15 @@ pub(super) fn before_plan(run: &Run<'_>, plan: &Plan) -> Result<(), Failure> {
                 let machine = Machine::load(run.context, name)?;
                 set::check_resources(run.context, &machine, &steps::set_arguments(run, name, keys)?)
                     .map_err(|failure| run.input.at_setting(steps::group(run, name), &keys[0], failure))?;
+            }
+            Step::Upgrade { name, from, to }
+                if !run.args.allow_downgrade
+                    && undoes_own_update(&Machine::load(run.context, name)?, from, to)? =>
+            {
+                return Err(Failure::new(format!(
+                    "`{name}` updates itself, and runs {from}, which is newer than {to}"
+                ))
+                .hint("raise `release` or leave it out, or add `--allow-downgrade`"));
             }
             Step::Remove { name, .. } if has_record(run.context, name)? => {
                 provider::view(Machine::load(run.context, name)?)?.check_removal()?;
@@ -71,6 +83,7 @@ fn creation(
         return Err(Failure::new(format!("`{}` has not joined cluster `{}`", names[0], run.cluster))
             .hint("let it join, or name a driver that can create it"));
     }
+    refuse_taken_addresses(run, group, names)?;
     let kind = drivers::find(&group.driver)?;
     let create = Create::of_group(&run.input.file, group, names)?;
     let erases_disk = group.settings.iter().any(|it| it.flag.ends_with("-erase") && it.values == ["true"]);
@@ -121,4 +134,41 @@ fn creation(
         }
     }
     Ok(())
+}
+
+/// Fails if a new machine would get another's address, as it does once the names of its entry have shifted.
+fn refuse_taken_addresses(run: &Run<'_>, group: &Group, names: &[MachineName]) -> Result<(), Failure> {
+    let Some(first) = group.setting("proxmox-address") else { return Ok(()) };
+    for other in cluster::all_machines(run.context, run.cluster)? {
+        let holder = &other.record.name;
+        let Some(address) = other.driver.address() else { continue };
+        let Some(name) = position_of(&first.values[0], &address).and_then(|index| group.names.get(index))
+        else {
+            continue;
+        };
+        if name != holder && names.contains(name) {
+            return Err(Failure::new(format!("`{name}` would get {address}, which `{holder}` has")).hint(format!(
+                "`proxmox-address` counts up in the order of `names`: move `{name}` to a place whose address is free"
+            )));
+        }
+    }
+    Ok(())
+}
+
+/// Returns the position in `names` that gets `address`, if the first name gets `first`, such as `192.168.1.50/24`.
+fn position_of(first: &str, address: &str) -> Option<usize> {
+    let number = |text: &str| text.parse().ok().map(Ipv4Addr::to_bits);
+    number(address)?.checked_sub(number(first.split_once('/')?.0)?)?.try_into().ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_address_belongs_to_the_position_that_counts_up_to_it() {
+        let positions =
+            ["10.0.0.253", "10.0.0.254", "10.0.1.1", "pve"].map(|it| position_of("10.0.0.254/16", it));
+        assert_eq!(positions, [None, Some(0), Some(3), None]);
+    }
 }

@@ -7,6 +7,7 @@ use machine_control::context::Context;
 use machine_control::failure::Failure;
 use machine_control::machine::Machine;
 use machine_control::ssh::shell;
+use update_core::Version;
 
 use super::{boots_from_disk, daemons, diskless, own_disk};
 use crate::image;
@@ -56,6 +57,19 @@ pub(crate) fn compare(
     Ok(Some(Comparison { running, wanted, is_unfinished }))
 }
 
+/// Returns whether going from one image to the other would undo an update that the machine has fetched by itself.
+pub(crate) fn undoes_own_update(machine: &Machine, from: &str, to: &str) -> Result<bool, Failure> {
+    if !is_downgrade(from, to) {
+        return Ok(false);
+    }
+    Ok(!shell(machine)?.root("grep -s '^ *SOURCE=.' /etc/rmachine/update.conf || true")?.is_empty())
+}
+
+fn is_downgrade(from: &str, to: &str) -> bool {
+    let version = |id: &str| id.rsplit_once('-')?.0.parse::<Version>().ok();
+    version(from).zip(version(to)).is_some_and(|(from, to)| to < from)
+}
+
 pub(crate) fn has_no_image(name: &str) -> Failure {
     Failure::new(format!("`{name}` has a Linux of its own, and cannot run this image"))
         .hint("give its entry `release: current`, for the daemons of this rmachine")
@@ -66,4 +80,18 @@ pub(crate) fn has_no_image(name: &str) -> Failure {
 fn is_of(id: &str, release: &str) -> bool {
     let version = id.rsplit_once('-').map_or(id, |(version, _)| version);
     id == release || version == release || version.split('+').next() == Some(release)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_older_version_or_kernel_is_a_downgrade() {
+        assert!(is_downgrade("0.10.0-aaaaaaaa", "0.9.0-bbbbbbbb"));
+        assert!(is_downgrade("0.6.0+linux.6.12.10-aaaaaaaa", "0.6.0+linux.6.12.9-bbbbbbbb"));
+        assert!(!is_downgrade("0.6.0-dev-bbbbbbbb", "0.6.0-aaaaaaaa"));
+        assert!(!is_downgrade("0.6.0-bbbbbbbb", "0.6.0-aaaaaaaa"));
+        assert!(!is_downgrade("daemons b", "daemons a"));
+    }
 }
