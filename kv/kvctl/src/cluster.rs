@@ -75,6 +75,12 @@ pub(crate) async fn member(
                 member_fields(&added);
             };
             out.reply(&reply, || members_json(header, Some(&added), &reply.members), simple, fields)?;
+            if reply.members.len() == 2 {
+                eprintln!(
+                    "hint: add `{name}` to the first member's --initial-cluster too; otherwise that member starts a new \
+                     cluster if it loses its disk"
+                );
+            }
         }
         flags::Member::Remove { args } => {
             let id = id(&args)?;

@@ -543,8 +543,9 @@ pub(crate) struct Restore {
     #[arg(long)]
     pub(crate) skip_hash_check: bool,
     /// Add N to the revision so that it does not go backwards; needs --mark-compacted
-    #[arg(long, default_value_t = 0, value_name = "N", value_parser = clap::value_parser!(i64).range(0..=kv_api::restored::MAX_REVISION_BUMP))]
-    pub(crate) bump_revision: i64,
+    /// [default: 1000000000 if the snapshot has Kubernetes' keys, otherwise 0]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(i64).range(0..=kv_api::restored::MAX_REVISION_BUMP))]
+    pub(crate) bump_revision: Option<i64>,
     /// Compact all history so watchers list their keys again; needs --bump-revision
     #[arg(long)]
     pub(crate) mark_compacted: bool,

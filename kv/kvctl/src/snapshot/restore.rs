@@ -8,7 +8,11 @@ use std::{
     process::ExitCode,
 };
 
-use kv_api::restored::Restored;
+use kv_api::{
+    mvccpb::KeyValue,
+    restored::{REVISION_BUMP, Restored},
+};
+use prost::Message as _;
 use sha2::{Digest as _, Sha256};
 
 use super::{CHECKSUM, check, has_checksum, open};
@@ -20,7 +24,7 @@ use crate::{
 pub(super) async fn restore(command: &flags::Restore) -> Result<ExitCode, CliError> {
     let file = only(&command.args, "snapshot restore requires exactly one argument")?;
     let file = Path::new(&file);
-    if (command.bump_revision > 0) != command.mark_compacted {
+    if command.bump_revision.is_some_and(|bump| bump > 0) != command.mark_compacted {
         return Err(CliError::arguments(
             "--mark-compacted required if --revision-bump > 0: give both --bump-revision N and --mark-compacted, or neither",
         ));
@@ -47,9 +51,17 @@ pub(super) async fn restore(command: &flags::Restore) -> Result<ExitCode, CliErr
         }
         check(file)?;
     }
+    let bump = match command.bump_revision {
+        Some(bump) => bump,
+        None if has_kubernetes(file)? => {
+            eprintln!("raising the revision by {REVISION_BUMP}, so that Kubernetes reloads its caches");
+            REVISION_BUMP
+        }
+        None => 0,
+    };
     eprintln!("restoring snapshot\tpath={} data-dir={}", file.display(), dir.display());
     let body = if has_checksum { length - CHECKSUM } else { length };
-    write(&dir, input.take(body), &mut restored, command.bump_revision)
+    write(&dir, input.take(body), &mut restored, bump)
         .map_err(|error| CliError::error(format!("could not write below {}: {error}", dir.display())))?;
     for member in restored.cluster.split(',') {
         eprintln!("added member\t{member}");
@@ -106,6 +118,16 @@ async fn cluster(command: &flags::Restore) -> Result<Restored, CliError> {
         token: command.initial_cluster_token.clone(),
         peer_urls: ours.join(","),
     })
+}
+
+/// Returns whether Kubernetes has written to the store. Its caches silently miss changes if the revision goes back.
+fn has_kubernetes(file: &Path) -> io::Result<bool> {
+    let mut is_found = false;
+    kv_bolt::Reader::open(File::open(file)?)?.each("key", &mut |_, value| {
+        is_found = is_found || KeyValue::decode(value).is_ok_and(|pair| pair.key.starts_with(b"/registry/"));
+        Ok(())
+    })?;
+    Ok(is_found)
 }
 
 fn read_through(file: &Path) -> io::Result<()> {

@@ -122,3 +122,25 @@ fn a_bumped_revision_makes_watchers_list_again() {
         assert_bumped(&Member::start(KVD, &restored, &[]));
     }
 }
+
+#[test]
+fn a_snapshot_of_kubernetes_is_bumped_unless_that_is_turned_off() {
+    let Some(kvctl) = crate::kvctl::program() else { return };
+    let dir = tempfile::tempdir().expect("temporary directory");
+    let file = dir.path().join("saved").display().to_string();
+    let member = crate::kvctl::alone(&Layout::new("old", dir.path()), &[]);
+    text(&member.client, &["put", "/registry/namespaces/default", "v"]);
+    text(&member.client, &["snapshot", "save", &file]);
+    for (name, flags, bump) in
+        [("bumped", &[][..], "bump-revision: 1000000000"), ("plain", &["--bump-revision=0"], "")]
+    {
+        let data = dir.path().join(name);
+        let mut command = std::process::Command::new(&kvctl);
+        crate::kvctl::shown(
+            command.args(["snapshot", "restore", &file]).args(flags).arg("--data-dir").arg(&data),
+        );
+        let description =
+            std::fs::read_to_string(kv_api::restored::Restored::member(&data)).expect("it is restored");
+        assert_eq!(description.lines().find(|line| line.starts_with("bump")).unwrap_or_default(), bump);
+    }
+}
