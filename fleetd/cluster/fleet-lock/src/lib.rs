@@ -5,8 +5,8 @@
 //! A client repeats `pre-reboot` until it gets 200, restarts, and repeats `steady-state` until it gets 200. If the
 //! client is a machine of the cluster, `pre-reboot` also checks the store's quorum and drains the machine, and
 //! `steady-state` ends the drain and waits for the machine's units. Both requests also wait for the machine's swarm
-//! tasks and its [`kubernetes`] node. A lock never expires, because if one machine does not come back, the others must
-//! not go on restarting.
+//! tasks and its [`kubernetes`] node. If a machine does not come back, the others wait for a day. If a second
+//! one does not, they stop restarting.
 //!
 //! | key | value |
 //! | --- | --- |

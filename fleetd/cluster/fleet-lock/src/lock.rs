@@ -11,6 +11,9 @@ use crate::restart::Restart;
 use crate::stored::Stored;
 use crate::{Coordinator, Slots, kubernetes, quorum};
 
+/// The seconds after which a machine that has not come back from its restart no longer holds up the others.
+const LOST_AFTER: u64 = 86_400;
+
 /// A semaphore, in the format that airlock stores.
 #[derive(Serialize, Deserialize)]
 struct Semaphore {
@@ -38,14 +41,16 @@ impl Lock {
         self.restarts.value.iter_mut().find(|restart| restart.holder.client == *client)
     }
 
-    fn check_free(&self, id: &str) -> Result<(), Error> {
+    /// Checks that a slot is free for `id`. The slot of the holder `lost` counts as free.
+    fn check_free(&self, id: &str, lost: Option<&str>) -> Result<(), Error> {
         let Semaphore { total_slots, holders } = &self.semaphore.value;
+        let taken = holders.iter().filter(|holder| Some(holder.as_str()) != lost).count();
         let name = |id: &String| {
             let known = self.restarts.value.iter().find(|restart| restart.holder.client.id == *id);
             known.map_or(id, |restart| &restart.holder.name).clone()
         };
         match *total_slots {
-            slots if holders.contains(id) || holders.len() < slots => Ok(()),
+            slots if holders.contains(id) || taken < slots => Ok(()),
             0 => Err(Error::Paused),
             _ => Err(Error::Held(holders.iter().map(name).collect::<Vec<_>>().join(", "))),
         }
@@ -57,7 +62,7 @@ impl Coordinator<'_> {
     pub(crate) async fn pre_reboot(&self, client: &LockClient) -> Result<(), Error> {
         self.release_removed().await?;
         let mut lock = self.read(&client.group).await?;
-        lock.check_free(&client.id)?;
+        lock.check_free(&client.id, self.lost_holder(&lock).await?)?;
         let cluster = self.registry.snapshot().await?;
         let slots = self.slots()?;
         // Reset a start time that is in the future. It came from a clock that is ahead of ours, and would lengthen the
@@ -88,6 +93,18 @@ impl Coordinator<'_> {
         let has_pods = restart.waits_for_drain(self.now)
             && kubernetes::is_drained(self.registry.client(), &client.id).await? == Some(false);
         if has_pods { Err(Error::Draining("a pod of Kubernetes".into())) } else { Ok(()) }
+    }
+
+    /// Returns a machine that took the lock long ago, and is down. It keeps its lock, so that its tasks still wait for
+    /// it. Only one is returned, so a release that breaks machines stops at the second.
+    async fn lost_holder<'a>(&self, lock: &'a Lock) -> Result<Option<&'a str>, Error> {
+        for Restart { holder, address, .. } in &lock.restarts.value {
+            let is_overdue = address.is_some() && self.now.saturating_sub(holder.since) >= LOST_AFTER;
+            if is_overdue && !self.registry.is_alive(&holder.client.id).await? {
+                return Ok(Some(&holder.client.id));
+            }
+        }
+        Ok(None)
     }
 
     /// Handles a request to release the lock. Succeeds only when the client no longer holds a lock.

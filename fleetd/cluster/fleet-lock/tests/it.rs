@@ -168,6 +168,24 @@ async fn the_next_machine_waits_for_a_unit_that_could_not_move() {
 }
 
 #[tokio::test]
+async fn one_dead_holder_blocks_the_others_for_a_day_and_two_for_ever() {
+    let Some(mut cluster) = Cluster::start() else { return };
+    cluster.populate().await;
+    cluster.unschedule().await;
+    assert_eq!(cluster.lock("a").await, "200");
+    cluster.now = 86_400;
+    assert_eq!(cluster.lock("b").await, "423 lock_held", "`a` is still up");
+    cluster.registry.client().delete("/f/machine/a").await.unwrap();
+    cluster.now -= 1;
+    assert_eq!(cluster.lock("b").await, "423 lock_held");
+    cluster.now += 1;
+    assert_eq!([cluster.lock("b").await, cluster.lock("c").await], ["200", "423 lock_held"]);
+    cluster.registry.client().delete("/f/machine/b").await.unwrap();
+    cluster.now *= 3;
+    assert_eq!(cluster.lock("c").await, "423 lock_held");
+}
+
+#[tokio::test]
 async fn a_restart_waits_for_a_kubernetes_node_to_drain_and_to_return_but_not_for_ever() {
     let Some(mut cluster) = Cluster::start() else { return };
     cluster.populate().await;
