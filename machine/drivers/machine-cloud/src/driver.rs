@@ -354,6 +354,7 @@ impl Driver for ServerDriver {
         self.check_removal(session)?;
         let call = Call::of(session, self.timing);
         let machine = session.place;
+        account::record_remover(machine, self.provider.as_ref());
         self.provider.remove(&call, machine)?;
         if let Some(id) = &self.server_id
             && call

@@ -100,6 +100,12 @@ pub trait Provider: Send {
         Ok(None)
     }
 
+    /// Returns a secret text that is the same only for the same account. A provider that reports no
+    /// [account](Self::account) returns its endpoint and token.
+    fn credentials(&self) -> Option<String> {
+        None
+    }
+
     /// Returns whether the account lists any resource of the machine. If the credentials are stored with the machine,
     /// the account is always the right one, so the provider may return true without checking.
     fn knows(&self, _call: &Call<'_>, _machine: &MachineDir) -> ApiResult<bool> {

@@ -108,6 +108,10 @@ impl Provider for Hetzner {
         Some((self.cluster_network.as_ref()?, self))
     }
 
+    fn credentials(&self) -> Option<String> {
+        Some(format!("{} {}", self.endpoint, crate::token::find(self.api_token.as_ref()).ok()?))
+    }
+
     fn knows(&self, call: &Call<'_>, machine: &MachineDir) -> ApiResult<bool> {
         Ok(self.adopted.is_some() || cleanup::is_known(call, machine, self)?)
     }

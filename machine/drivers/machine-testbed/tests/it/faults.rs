@@ -126,6 +126,27 @@ fn another_account<K: DriverKind, S: Service>(kind: fn(Timing) -> K) {
     assert_eq!([mock.resources(), other.resources()].concat(), [""; 0]);
 }
 
+/// Hetzner reports no account, so an empty project looks like another project.
+#[test]
+fn a_removal_at_hetzner_that_was_interrupted_after_its_last_request_can_be_repeated() {
+    let kind = CloudKind::<Hetzner>::new(QUICK);
+    let mock = Mock::<HetznerMock>::start();
+    let other = Mock::<HetznerMock>::start();
+    let fixture = Fixture::default();
+    let mut driver = fixture.configure(&kind, &mock.flags()).unwrap();
+    launch(&fixture, driver.as_mut()).unwrap();
+    let record = driver.data().to_string();
+    let remove = |record: &str| {
+        kind.load(&fixture.machine, serde_json::from_str(record).unwrap()).unwrap().remove(&fixture.session())
+    };
+    let list = fixture.machine.dir.join("cleanup.json");
+    let requested = std::fs::read(&list).unwrap();
+    remove(&record).unwrap();
+    std::fs::write(&list, requested).unwrap();
+    assert!(remove(&record.replace(&mock.url, &other.url)).unwrap_err().message.contains("another account"));
+    remove(&record).unwrap();
+}
+
 pub(crate) fn collect_garbage(kind: &dyn DriverKind, flags: &[String]) {
     let inventory = kind.inventory(&Fixture::parse(kind, flags)).unwrap();
     let cancel = Cancel::default();
