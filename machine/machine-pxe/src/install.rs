@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use crate::groups::Group;
+use crate::groups::{Group, Profile};
 
 /// Returns the kernel arguments for the keys `install_disk`, `install_wipe` and `install_again` in the group's
 /// metadata. Each argument is preceded by a space.
@@ -25,6 +25,24 @@ pub(crate) fn arguments(group: &Group) -> Result<String, String> {
         arguments.push_str(&format!(" rmachine.install.again={id}"));
     }
     Ok(arguments)
+}
+
+/// Fails if the group requests an installation that nothing would perform. A profile with its own kernel gets none of
+/// the [`arguments`], but its templates may read `install_disk`, as those for matchbox do.
+pub(crate) fn check_own_kernel(group: &Group, profile: &Profile) -> Result<(), String> {
+    let has_template = !profile.ignition_id.is_empty() || !profile.generic_id.is_empty();
+    let installs = profile.boot.args.iter().any(|argument| argument.contains("install"));
+    if profile.boot.kernel.is_empty()
+        || has_template
+        || installs
+        || !group.metadata.contains_key("install_disk")
+    {
+        return Ok(());
+    }
+    Err(format!(
+        "install_disk of group `{}` has no effect, because profile `{}` names a kernel; remove one of them",
+        group.id, profile.id
+    ))
 }
 
 /// Parses the value of `install_again` as the id of a reinstallation request. Returns `None` for an invalid id, and for
@@ -52,5 +70,20 @@ mod tests {
         for id in [json!(true), json!(false), json!("false"), json!(0), json!(""), json!("a b")] {
             assert!(with(id).unwrap_err().contains("new id"));
         }
+    }
+
+    #[test]
+    fn a_profile_with_a_kernel_must_have_a_use_for_install_disk() {
+        let group = json!({ "profile": "p", "metadata": { "install_disk": "/dev/sda" } });
+        let group = serde_json::from_value(group).unwrap();
+        let check = |profile| check_own_kernel(&group, &serde_json::from_value(profile).unwrap());
+        assert!(
+            check(json!({ "id": "p", "boot": { "kernel": "/k" } })).unwrap_err().contains("names a kernel")
+        );
+        assert_eq!(
+            check(json!({ "id": "p", "boot": { "kernel": "/k" }, "ignition_id": "install.yaml" })),
+            Ok(())
+        );
+        assert_eq!(check(json!({ "id": "p" })), Ok(()));
     }
 }

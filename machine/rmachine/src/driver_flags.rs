@@ -4,6 +4,7 @@
 use std::ffi::OsString;
 use std::fmt::Write as _;
 
+use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches};
 use machine_control::drivers::{self, BUILT_IN};
 use machine_control::failure::Failure;
@@ -16,6 +17,30 @@ use crate::cli::go_bool;
 #[derive(Debug)]
 pub(crate) struct DriverFlags<const ALL: bool> {
     pub(crate) matches: ArgMatches,
+}
+
+impl DriverFlags<true> {
+    /// Warns of each flag on the command line that only another driver reads. Scripts that serve several drivers pass
+    /// such flags, so they are not an error.
+    pub(crate) fn warn_of_foreign(&self, kind: &dyn DriverKind) -> Result<(), Failure> {
+        let own = kind.add_flags(Command::new("driver"))?;
+        for other in BUILT_IN {
+            for flag in other.add_flags(Command::new("driver"))?.get_arguments() {
+                let id = flag.get_id();
+                let is_given = self.matches.ids().any(|given| given == id)
+                    && self.matches.value_source(id.as_str()) == Some(ValueSource::CommandLine);
+                if is_given && own.get_arguments().all(|own| own.get_long() != flag.get_long()) {
+                    eprintln!(
+                        "warning: `--{}` has no effect with the driver {}: it needs `-d {}`",
+                        flag.get_long().unwrap_or_default(),
+                        kind.info().name,
+                        other.info().name
+                    );
+                }
+            }
+        }
+        Ok(())
+    }
 }
 
 impl<const ALL: bool> FromArgMatches for DriverFlags<ALL> {

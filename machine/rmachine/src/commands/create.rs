@@ -45,6 +45,7 @@ pub(crate) fn run(context: &Context, args: &Create) -> Result<ExitCode, Failure>
     scaled_timeout::set(args.ready_limit());
     let kind = drivers::find(&args.driver)?;
     let names = args.check(kind)?;
+    args.driver_flags.warn_of_foreign(kind)?;
     crate::swarm::check(&args.swarm_options())?;
     if kind.bare_metal().is_some() {
         // The computer may be a machine that another administrator has installed.

@@ -10,6 +10,7 @@ pub(crate) mod users;
 mod write_files;
 
 use serde_json::json;
+use unit_file::Zone;
 
 use crate::output::{FILES, LINKS, Output};
 use crate::yaml::{Node, Place, Result, hint};
@@ -46,7 +47,14 @@ pub(crate) fn translate(mut root: Node) -> Result<Output> {
     users::add(&mut out, &root)?;
     host_name(&mut out, &root)?;
     if let Some(zone) = root.get("timezone") {
-        let target = format!("../usr/share/zoneinfo/{}", zone.text()?);
+        let name = zone.text()?;
+        // Only a warning, because this computer's time zone database may be missing or older than the machine's.
+        if Zone::named(&name).is_none() && Zone::named("Europe/London").is_some() {
+            out.warnings.push(zone.at.warning(format!(
+                "`{name}` is not a known time zone, and a machine that lacks it uses UTC; see `timedatectl list-timezones`"
+            )));
+        }
+        let target = format!("../usr/share/zoneinfo/{name}");
         out.push(LINKS, json!({ "path": "/etc/localtime", "target": target, "overwrite": true }), &zone.at);
     }
     units::add(&mut out, &root)?;
