@@ -18,6 +18,7 @@ use crate::file_cache::FileCache;
 use crate::groups::{Groups, Labels};
 use crate::hold::Hold;
 use crate::inventory::{Approval, Inventory, Known, Progress, Refused};
+use crate::neighbours::Neighbours;
 use crate::releases::{INITRAMFS, KERNEL, Release, Releases, asset, cached_loader};
 use crate::script::{self, Boot, Initrd};
 use crate::shim::{self, SignedLoaders};
@@ -96,6 +97,7 @@ pub struct BootServer {
     files: FileCache,
     signed: Option<SignedLoaders>,
     subnet: Option<Subnet>,
+    neighbours: Neighbours,
 }
 
 impl BootServer {
@@ -127,6 +129,7 @@ impl BootServer {
             files: FileCache::default(),
             signed: None,
             subnet: None,
+            neighbours: Neighbours::OF_KERNEL,
         }
     }
 
@@ -394,7 +397,8 @@ impl BootServer {
             return Answer::text(200, script::wait(mac, &self.config.base));
         }
         let is_foreign = if self.config.proxy {
-            crate::neighbours::card_at(peer).is_some_and(|card| card != mac)
+            // A sender behind a router has no card in the table, so nothing shows that it is this machine.
+            (self.neighbours.card_at)(peer) != Some(mac)
         } else {
             known.address.is_some_and(|address| IpAddr::V4(address) != peer)
         };

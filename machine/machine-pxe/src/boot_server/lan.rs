@@ -48,13 +48,25 @@ impl BootServer {
         let mut taken = self.host.addresses()?;
         let placed = self.update(|inventory| {
             taken.extend(inventory.machines.values().filter_map(|other| other.address));
-            let leased = self.subnet.as_ref().map(|subnet| subnet.free(&taken)).transpose()?;
+            let leased =
+                self.subnet.as_ref().map(|subnet| self.unused(subnet, taken, known.mac)).transpose()?;
             let known = inventory.machines.get_mut(&known.mac).ok_or("the machine was forgotten")?;
             known.name = Some(name);
             known.address = address.or(leased);
             Ok(known.clone())
         });
         placed.ok_or(UNREADABLE)?
+    }
+
+    /// Returns the first address that is not `taken`, and for which no other card than `mac` answers.
+    fn unused(&self, subnet: &Subnet, mut taken: Vec<Ipv4Addr>, mac: Mac) -> Result<Ipv4Addr, String> {
+        loop {
+            let address = subnet.free(&taken)?;
+            if (self.neighbours.probe)(self.config.server, address).is_none_or(|card| card == mac) {
+                return Ok(address);
+            }
+            taken.push(address);
+        }
     }
 
     /// Returns the reply to a DHCP request from a machine's operating system, if this server has leased an address to

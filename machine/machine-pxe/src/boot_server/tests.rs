@@ -53,7 +53,9 @@ fn server_of(dir: &Path, any: bool, host: Box<dyn Host>) -> BootServer {
     };
     let release =
         Release { kernel: b"kernel"[..].into(), initramfs: b"initramfs"[..].into(), cmdline: "quiet".into() };
-    BootServer::new(config, Groups::load(dir).expect("no groups"), release, host)
+    let mut server = BootServer::new(config, Groups::load(dir).expect("no groups"), release, host);
+    server.neighbours = Neighbours { card_at: |_| Some(MAC), probe: |_, _| None };
+    server
 }
 
 fn body(answer: &Answer) -> String {
@@ -358,6 +360,27 @@ fn beside_a_router_a_machine_has_the_address_that_its_system_uses() {
     boot_from(&server, system);
     assert_eq!(Inventory::read(&server.config.book).unwrap().machines[&MAC].address, Some(system));
     assert!(server.dhcp(&ask(MAC, 1, &[])).is_none());
+}
+
+#[test]
+fn a_proxy_refuses_a_sender_whose_card_it_cannot_see() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut server = server(dir.path(), true);
+    server.config.proxy = true;
+    let target = format!("/ipxe?mac={MAC}");
+    assert_eq!(server.http(&target, MINE.into()).status, 200);
+    server.neighbours.card_at = |_| None;
+    assert_eq!(server.http(&target, MINE.into()).status, 403);
+}
+
+#[test]
+fn an_address_that_another_device_uses_is_not_leased() {
+    let dir = tempfile::tempdir().unwrap();
+    let subnet = Subnet::new(Ipv4Addr::new(10, 0, 0, 2), Ipv4Addr::new(255, 255, 255, 0));
+    let mut server = server(dir.path(), true).leasing(subnet);
+    server.neighbours.probe = |_, address| Some(if address.octets()[3] < 12 { Mac([2; 6]) } else { MAC });
+    let offer = server.dhcp(&ask(MAC, 1, &[(60, b"PXEClient")])).unwrap();
+    assert_eq!(offer[16..20], [10, 0, 0, 12]);
 }
 
 #[test]
