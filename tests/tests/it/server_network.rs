@@ -69,6 +69,7 @@ fn a_bond_a_firewall_and_disk_links_have_their_effect() -> Result<()> {
     eventually("ssh answers", Duration::from_secs(60), || running.ssh("true").is_ok())?;
     let journal = running.ssh("sudo journalctl -b -u iptables-restore")?;
     ensure!(journal.contains("rules-save:19: the match `geoip` is not supported"), "{journal}");
+    ensure!(journal.contains("only ssh is allowed"), "{journal}");
     Ok(())
 }
 

@@ -1,10 +1,14 @@
 //! `iptables-restore` and `ip6tables-restore`: load the host's firewall from a file or from standard input.
 
+mod only_ssh;
+
 use std::ffi::OsString;
 use std::fs::File;
 use std::io::{self, Read};
+use std::path::PathBuf;
 use std::process::ExitCode;
 
+use etc_files::Disk;
 use nix::net::if_::{if_indextoname, if_nametoindex};
 
 /// The maximum size of a rules file, in bytes.
@@ -15,13 +19,15 @@ pub fn run(args: Vec<OsString>) -> ExitCode {
     let words: Vec<String> = args.iter().map(|arg| arg.to_string_lossy().into_owned()).collect();
     let ipv6 = words[0].ends_with("ip6tables-restore");
     let program = if ipv6 { "ip6tables-restore" } else { "iptables-restore" };
-    let usage = format!("Usage: {program} [--test] [FILE]");
+    let usage = format!("Usage: {program} [--test] [--or-only-ssh] [FILE]");
     let mut path = None;
     let mut is_test = false;
+    let mut has_fallback = false;
     let mut words = words[1..].iter().map(String::as_str).peekable();
     while let Some(word) = words.next() {
         match word {
             "-t" | "--test" => is_test = true,
+            "--or-only-ssh" => has_fallback = true,
             // There is no lock to wait for.
             "-w" | "--wait" => drop(words.next_if(|seconds| seconds.parse::<u32>().is_ok())),
             "--" => {}
@@ -38,20 +44,35 @@ pub fn run(args: Vec<OsString>) -> ExitCode {
             }
         }
     }
-    match load(path, ipv6, is_test) {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(message) => {
-            eprintln!("{program}: {message}\nhint: no rule was changed");
-            ExitCode::FAILURE
+    let name = path.unwrap_or("standard input");
+    let text = read(path).map_err(|error| format!("{name}: {error}"));
+    // The file says that rules were loaded since the boot. Those rules are better than the fallback.
+    let loaded = PathBuf::from(format!("/run/{program}.loaded"));
+    let Err(message) = text.and_then(|text| load(name, &text, ipv6, is_test)) else {
+        if has_fallback
+            && !is_test
+            && let Err(error) = File::create(&loaded)
+        {
+            eprintln!("warning: could not create {}: {error}", loaded.display());
         }
+        return ExitCode::SUCCESS;
+    };
+    eprintln!("{program}: {message}");
+    if !has_fallback || is_test || loaded.exists() {
+        eprintln!("hint: no rule was changed");
+    } else if let Err(message) = load("the rules for ssh alone", &only_ssh::rules(&Disk, ipv6), ipv6, false) {
+        eprintln!("{program}: {message}\nhint: the machine has no firewall");
+    } else {
+        eprintln!(
+            "hint: only ssh is allowed until you correct the file and run `systemctl restart {program}`"
+        );
     }
+    ExitCode::FAILURE
 }
 
-fn load(path: Option<&str>, ipv6: bool, is_test: bool) -> Result<(), String> {
-    let name = path.unwrap_or("standard input");
-    let text = read(path).map_err(|error| format!("{name}: {error}"))?;
+fn load(name: &str, text: &str, ipv6: bool, is_test: bool) -> Result<(), String> {
     let ruleset =
-        iptables_rules::parse(&text, ipv6, &kernel_name).map_err(|error| format!("{name}:{error}"))?;
+        iptables_rules::parse(text, ipv6, &kernel_name).map_err(|error| format!("{name}:{error}"))?;
     if is_test {
         return Ok(());
     }

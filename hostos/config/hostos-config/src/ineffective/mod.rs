@@ -41,7 +41,26 @@ pub fn ineffective(config: &Config, name: &str) -> Vec<Diagnostic> {
         Some(Diagnostic::warning(format!("$.storage.files.{index}"), message).in_file(name))
     });
     let missing = missing::check(config, is_whole).into_iter().map(|warning| warning.in_file(name));
-    entry_warnings(config, name, is_whole).into_iter().chain(missing).chain(lines).chain(netdevs).collect()
+    let unfiltered = if is_whole { unfiltered_protocol(config) } else { None };
+    let entries = entry_warnings(config, name, is_whole).into_iter();
+    entries.chain(missing).chain(lines).chain(netdevs).chain(unfiltered.map(|it| it.in_file(name))).collect()
+}
+
+/// Warns if the config loads firewall rules for only one of IPv4 and IPv6.
+fn unfiltered_protocol(config: &Config) -> Option<Diagnostic> {
+    let files = config.storage.files.iter().enumerate();
+    let mut with_rules = files.filter(|(_, file)| firewall_unit(&file.path).is_some());
+    let (index, file) = with_rules.next()?;
+    if with_rules.next().is_some() || !is_enabled(config, firewall_unit(&file.path)?) {
+        return None;
+    }
+    let (protocol, program) =
+        if file.path.contains("ip6tables") { ("IPv4", "iptables") } else { ("IPv6", "ip6tables") };
+    let message = format!(
+        "the firewall leaves all ports open to {protocol}: add /var/lib/{program}/rules-save, and enable \
+         {program}-restore.service"
+    );
+    Some(Diagnostic::warning(format!("$.storage.files.{index}"), message))
 }
 
 fn unsupported_netdev(file: &File) -> Option<String> {

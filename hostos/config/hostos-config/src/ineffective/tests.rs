@@ -105,7 +105,11 @@ fn firewall_rules_and_netdevs_are_read() {
     assert_eq!(crate::validate(&config), []);
     let unit = Unit { name: "iptables-restore.service".into(), enabled: Some(true), ..Unit::default() };
     config.systemd.units.push(unit);
-    assert_eq!(ineffective(&config, "c").len(), 1);
+    let found = ineffective(&config, "c");
+    assert!(found.len() == 2 && found[1].message.contains("open to IPv6"), "{found:?}");
+    let mut both = config.clone();
+    both.storage.files.push(file("/var/lib/ip6tables/rules-save", "*filter\nCOMMIT\n"));
+    assert!(!format!("{:?}", ineffective(&both, "c")).contains("open to"));
     let found = crate::validate(&config);
     assert!(found[0].is_error() && found[0].message.contains("rules-save:2: `TARPIT`"), "{found:?}");
 }

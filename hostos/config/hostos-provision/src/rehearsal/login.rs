@@ -76,7 +76,7 @@ impl<'a> Login<'a> {
         let path = format!("/var/lib/{program}/rules-save");
         let is_loaded = config.systemd.units.iter().any(|it| it.name == unit && it.enabled == Some(true));
         let text = Tree(root).read(&path).unwrap_or_default();
-        // Rules that cannot be loaded block nothing.
+        // Rules that cannot be loaded are replaced by rules that admit ssh.
         let rules = iptables_rules::parse(&text, self.client.is_ipv6(), &|name| name.to_owned());
         if is_loaded && rules.is_ok_and(|rules| rules.blocks(self.client, self.server)) {
             return Err(format!("{path} blocks connections from {} to {}", self.client, self.server));
