@@ -5,15 +5,11 @@ use anyhow::Result;
 use super::{CLUSTER, Workload};
 use crate::software::{Machines, NODES, database, web};
 
-/// The path of an Ignition config that gives the daemons a higher CPU weight, as the maintenance guide recommends for
-/// managers that are short of CPU time.
-const DAEMONS_FIRST: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/it/software/year/daemons-first.ign");
-
 pub(super) struct Stacks;
 
 impl Workload for Stacks {
     fn flags(&self) -> &'static [&'static str] {
-        &["--memory=1536M", "--disk=4G", "--ignition", DAEMONS_FIRST]
+        &["--memory=1536M", "--disk=4G"]
     }
 
     /// Deploys both stacks. The database starts with a manager's certificate, and gets a certificate of its own when
