@@ -55,8 +55,22 @@ pub(super) fn discard_unsupported(host: &mut HostConfig, system: &dyn System) ->
     if host.oom_kill_disable == Some(true) && host.memory == 0 {
         warnings.push("OOM killer is disabled for the container, but no memory limit is set, this can result in the system running out of resources.".into());
     }
+    if host.security_opt.iter().flatten().any(|option| names_apparmor_profile(option)) {
+        warnings
+            .push("This engine does not support AppArmor. The container runs without the profile.".into());
+    }
     if host.network_mode == "host" && host.port_bindings.as_ref().is_some_and(|p| !p.is_empty()) {
         warnings.push("Published ports are discarded when using host network mode".into());
     }
     warnings
+}
+
+fn names_apparmor_profile(option: &str) -> bool {
+    matches!(option.split_once(['=', ':']), Some(("apparmor", profile)) if !["", "unconfined"].contains(&profile))
+}
+
+#[test]
+fn a_profile_that_is_not_applied_gets_a_warning() {
+    assert!(names_apparmor_profile("apparmor=web") && names_apparmor_profile("apparmor:web"));
+    assert!(!names_apparmor_profile("apparmor=unconfined") && !names_apparmor_profile("seccomp=web"));
 }
