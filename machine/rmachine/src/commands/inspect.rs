@@ -8,6 +8,7 @@ use go_template::{Missing, Template};
 use machine_control::context::Context;
 use machine_control::failure::Failure;
 use machine_control::machine::{Machine, name_or_default};
+use machine_workstation::settings::without_password;
 use serde_json::{Value, json};
 
 /// Flags of `inspect`.
@@ -42,9 +43,23 @@ fn everything(machine: &Machine) -> Value {
     if let Some(report) = machine_store::cards::report(&machine.place.dir) {
         value["Report"] = report;
     }
+    hide_passwords(&mut value["HostOptions"]["EngineOptions"]);
     make_absolute(&mut value, &machine.place.store);
     add_common_fields(&mut value["Driver"], machine);
     value
+}
+
+/// Masks the passwords in the engine's variables and options, such as that of a proxy.
+fn hide_passwords(value: &mut Value) {
+    match value {
+        // A label may be an e-mail address or an image's digest, which only look like a URL with a password.
+        Value::String(text) if text.contains("://") || text.to_lowercase().contains("proxy=") => {
+            *text = without_password(text);
+        }
+        Value::Array(items) => items.iter_mut().for_each(hide_passwords),
+        Value::Object(fields) => fields.values_mut().for_each(hide_passwords),
+        _ => {}
+    }
 }
 
 /// Makes a record's paths absolute, since scripts pass them to other programs. The stored paths are relative, so that
@@ -102,4 +117,18 @@ fn add_common_fields(driver: &mut Value, machine: &Machine) {
     if !machine.driver.has_own_engine() {
         fields.entry("Arch").or_insert(json!(machine.driver.arch()));
     }
+}
+
+#[test]
+fn the_password_of_a_proxy_is_masked() {
+    let options = |password: &str| {
+        json!({
+            "Env": [format!("HTTPS_PROXY=me:{password}@proxy:3128"), "NO_PROXY=a"],
+            "ArbitraryFlags": [format!("http-proxy=http://me:{password}@proxy")],
+            "Labels": ["image=web:1@sha256:0a"],
+        })
+    };
+    let mut shown = options("sesame");
+    hide_passwords(&mut shown);
+    assert_eq!(shown, options("xxxxx"));
 }
