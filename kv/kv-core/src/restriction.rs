@@ -12,6 +12,16 @@ use crate::{OpError, Rights, Space, View, rights::covers};
 /// access to the keys below `PREFIX`. These declarations are replicated, so unlike a rules file they are the same on
 /// all members.
 static CLOSED_PREFIXES: Bytes = Bytes::from_static(b"/_rmachine/closed/");
+/// The prefix of the keys that declare writable prefixes. If the key `/_rmachine/closed/` itself exists, restricted
+/// callers may write only below each `PREFIX` for which there is a key `/_rmachine/open/PREFIX`.
+static OPEN_PREFIXES: Bytes = Bytes::from_static(b"/_rmachine/open/");
+
+/// The prefixes that the store declares.
+pub(crate) struct Declared {
+    closed: Vec<KeyRange>,
+    /// The only ranges that may be written, sorted by start key. It is `None` if keys are writable unless closed.
+    writable: Option<Vec<KeyRange>>,
+}
 
 /// A range, and the text by which messages name it.
 pub type NamedRange = (String, KeyRange);
@@ -64,35 +74,49 @@ impl Restriction {
     /// Checks `range` against the closed prefixes that the store declares. First, a write to the declarations
     /// themselves is always denied. Next, a range that the rules list as an exception (`open`) is allowed without
     /// reading the store; a machine's daemons write to such ranges. Any other range is denied if it overlaps a closed
-    /// prefix.
+    /// prefix, or if it is to be written but is outside the declared writable prefixes.
     ///
     /// `known` caches the closed prefixes for further checks in the same request, such as one check for each key of a
     /// lease.
     pub(crate) fn check_closed_prefixes(
         &self,
         view: &View,
-        known: &OnceLock<Vec<KeyRange>>,
+        known: &OnceLock<Declared>,
         wanted: Type,
         range: &KeyRange,
     ) -> Result<(), OpError> {
         let keys = if wanted == Type::Read { &self.read } else { &self.write };
-        if wanted != Type::Read && common(&below(&CLOSED_PREFIXES), range).is_some() {
+        let overlaps = |declarations: &Bytes| common(&below(declarations), range).is_some();
+        if wanted != Type::Read && (overlaps(&CLOSED_PREFIXES) || overlaps(&OPEN_PREFIXES)) {
             return Err(self.no_administration());
         }
         if covers(keys.open.iter(), range) {
             return Ok(());
         }
-        if known.get().is_none() {
-            let stored = closed_prefixes(view)?;
-            known.get_or_init(|| stored);
-        }
-        match known.get().into_iter().flatten().find(|prefix| common(prefix, range).is_some()) {
-            Some(prefix) => Err(OpError::Restricted(format!(
+        let declared = match known.get() {
+            Some(declared) => declared,
+            None => {
+                let stored = declared_prefixes(view)?;
+                known.get_or_init(|| stored)
+            }
+        };
+        if let Some(prefix) = declared.closed.iter().find(|prefix| common(prefix, range).is_some()) {
+            return Err(OpError::Restricted(format!(
                 "{} may not use the closed prefix `{}`",
                 self.who,
                 prefix.start().escape_ascii()
-            ))),
-            None => Ok(()),
+            )));
+        }
+        match &declared.writable {
+            Some(writable) if wanted != Type::Read && !covers(writable.iter(), range) => {
+                Err(OpError::Restricted(format!(
+                    "{} may not write `{}`, which is outside the open prefixes; an administrator opens one with \
+                     `rmachine cluster harden CLUSTER --worker-prefix PREFIX`",
+                    self.who,
+                    range.start().escape_ascii()
+                )))
+            }
+            _ => Ok(()),
         }
     }
 
@@ -111,15 +135,25 @@ impl View {
     }
 }
 
-fn closed_prefixes(view: &View) -> io::Result<Vec<KeyRange>> {
-    let mut closed = Vec::new();
-    view.each_generation(Space::V3, &below(&CLOSED_PREFIXES), view.revision(), &mut |key, _| {
-        if key.len() > CLOSED_PREFIXES.len() {
-            closed.push(below(&key.slice(CLOSED_PREFIXES.len()..)));
+fn declared_prefixes(view: &View) -> io::Result<Declared> {
+    let (closed, closes_all) = prefixes_below(view, &CLOSED_PREFIXES)?;
+    let writable = if closes_all { Some(prefixes_below(view, &OPEN_PREFIXES)?.0) } else { None };
+    Ok(Declared { closed, writable })
+}
+
+/// Returns the prefixes that the keys below `declarations` name, in order, and whether that key itself exists.
+fn prefixes_below(view: &View, declarations: &Bytes) -> io::Result<(Vec<KeyRange>, bool)> {
+    let mut prefixes = Vec::new();
+    let mut exists = false;
+    view.each_generation(Space::V3, &below(declarations), view.revision(), &mut |key, _| {
+        if key.len() > declarations.len() {
+            prefixes.push(below(&key.slice(declarations.len()..)));
+        } else {
+            exists = true;
         }
         Ok(())
     })?;
-    Ok(closed)
+    Ok((prefixes, exists))
 }
 
 fn below(prefix: &Bytes) -> KeyRange {

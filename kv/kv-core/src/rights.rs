@@ -11,7 +11,7 @@ use kv_api::{
     internal::{auth_change::Change, op::Op as Kind},
 };
 
-use crate::{OpError, Restriction, View, auth::ROOT};
+use crate::{OpError, Restriction, View, auth::ROOT, restriction::Declared};
 
 /// The user who makes a request, and the auth revision at which the user was authenticated. The default is anonymous.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -28,7 +28,7 @@ pub struct Rights<'v> {
     restriction: Option<&'v Restriction>,
     /// A lazily filled cache of the closed prefixes that the store declares, or `None` if they do not apply to this
     /// caller.
-    closed_prefixes: Option<OnceLock<Vec<KeyRange>>>,
+    closed_prefixes: Option<OnceLock<Declared>>,
 }
 
 impl View {

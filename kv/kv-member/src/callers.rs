@@ -205,6 +205,7 @@ impl Core {
     pub async fn propose_as(&self, credentials: &Credentials, op: op::Op) -> Result<reply::Reply, Status> {
         if let Some(scope) = credentials.application() {
             scope.check_leases(&op).map_err(refused)?;
+            self.check_reserve(&op)?;
         }
         if credentials.restrictions.is_some() {
             // The list of a lease's keys must not be stale.

@@ -11,6 +11,7 @@ use kv_api::{
 };
 use kv_core::View;
 use prost::Message as _;
+use tonic::Status;
 
 use crate::Core;
 
@@ -41,6 +42,20 @@ impl Core {
             }
         }
         Err(ErrorKind::NoSpace)
+    }
+
+    /// Rejects an application's operation that would add data to the last tenth of the quota. That space is reserved
+    /// for the cluster itself, which so keeps working when an application has filled the rest.
+    pub(crate) fn check_reserve(&self, op: &op::Op) -> Result<(), Status> {
+        let quota = self.config.quota_bytes;
+        let limit = quota / 10 * 9;
+        if quota < 0 || self.node.live_bytes() + op.encoded_len() as i64 <= limit {
+            return Ok(());
+        }
+        if self.node.view().would_grow(&Op { op: Some(op.clone()) }) {
+            return Err(ErrorKind::NoSpace.into());
+        }
+        Ok(())
     }
 
     /// Returns the stored alarms, plus a `NOSPACE` alarm for each member whose disk is nearly full.

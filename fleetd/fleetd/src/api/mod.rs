@@ -386,7 +386,7 @@ impl Api {
             return Err(api_error(StatusCode::METHOD_NOT_ALLOWED, message));
         }
         match (resource, item) {
-            ("units", None) => self.units(request).await,
+            ("units", None) => self.units(role, request).await,
             ("units", Some(name)) => self.unit(name, role, request).await,
             ("state", None) => self.states(&request).await,
             ("state", Some(name)) => self.state(name, &request).await,
@@ -396,7 +396,7 @@ impl Api {
             ("access", Some(path)) => self.access(path, role, request).await,
             ("discovery", None) => Ok(reply::json(&discovery::document())),
             ("why", Some(name)) => self.why(name).await,
-            ("previous", Some(name)) => self.previous(name).await,
+            ("previous", Some(name)) => self.previous(name, role).await,
             ("rollouts", Some(name)) => self.rollout(name, role, request).await,
             ("journal", Some(name)) => self.journal(name, &request).await,
             ("status", Some(name)) => self.status(name, &request).await,

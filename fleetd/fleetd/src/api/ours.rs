@@ -54,11 +54,12 @@ impl Api {
     }
 
     /// The content that a unit had before it was replaced.
-    pub(super) async fn previous(&self, name: &str) -> Result<Reply, ApiError> {
+    pub(super) async fn previous(&self, name: &str, caller: &super::Role) -> Result<Reply, ApiError> {
         let none = || api_error(StatusCode::NOT_FOUND, "no earlier content of this unit is known");
         let name: UnitName = super::percent_decoded(name).parse().map_err(|_| none())?;
         let options = self.registry.previous(&name).await?.ok_or_else(none)?;
-        Ok(json(&Unit { name: name.to_string(), options: options.0, ..Unit::default() }))
+        let unit = Unit { name: name.to_string(), options: options.0, ..Unit::default() };
+        Ok(json(&super::units::as_seen_by(caller, unit)))
     }
 
     /// Streams events as one JSON object per line, until the client disconnects.

@@ -1,6 +1,7 @@
 //! Serves the `units` routes, which submit, change, list and destroy units.
 
 use fleet_api::{Unit, UnitPage};
+use fleet_join::CertificateRole;
 use fleet_registry::{CreateOutcome, Snapshot, StoredUnit};
 use fleet_unit::{Placement, TargetState, UnitName, UnitOptions};
 use http::{Method, Request, StatusCode};
@@ -14,7 +15,7 @@ use super::{Api, Role, page_token, query};
 pub(super) const LONGEST_BODY: usize = 1024 * 1024;
 
 impl Api {
-    pub(super) async fn units(&self, request: Request<Incoming>) -> Result<Reply, ApiError> {
+    pub(super) async fn units(&self, caller: &Role, request: Request<Incoming>) -> Result<Reply, ApiError> {
         if request.method() != Method::GET {
             let message = "only GET supported against this resource";
             return Err(api_error(StatusCode::METHOD_NOT_ALLOWED, message));
@@ -28,6 +29,7 @@ impl Api {
             }
         };
         let (units, next) = token.slice(&all);
+        let units = units.into_iter().map(|unit| as_seen_by(caller, unit)).collect();
         Ok(json(&UnitPage { units, next_page_token: next.map(|it| it.encode()).unwrap_or_default() }))
     }
 
@@ -42,7 +44,7 @@ impl Api {
         let known = || name.parse::<UnitName>().map_err(|_| no_unit());
         match *request.method() {
             Method::PUT => self.put_unit(&name, request, must_confine).await,
-            Method::GET => self.get_unit(&known()?).await,
+            Method::GET => self.get_unit(&known()?, caller).await,
             Method::DELETE => {
                 let name = known()?;
                 if name.template().is_none() && !self.signer().is_worker() {
@@ -58,10 +60,10 @@ impl Api {
         }
     }
 
-    async fn get_unit(&self, name: &UnitName) -> Result<Reply, ApiError> {
+    async fn get_unit(&self, name: &UnitName, caller: &Role) -> Result<Reply, ApiError> {
         let snapshot = self.checked(self.registry.snapshot_of_unit(name, &self.machine).await?)?;
         let unit = snapshot.units.get(name).ok_or_else(no_unit)?;
-        Ok(json(&Assigned::of(&snapshot).unit(&snapshot, name, unit)))
+        Ok(json(&as_seen_by(caller, Assigned::of(&snapshot).unit(&snapshot, name, unit))))
     }
 
     async fn put_unit(
@@ -140,6 +142,16 @@ pub(super) fn entities(snapshot: &Snapshot) -> Vec<Unit> {
     snapshot.units.iter().map(|(name, unit)| assigned.unit(snapshot, name, unit)).collect()
 }
 
+/// Hides a unit's variables from a caller who may only read, as the Docker API does with those of services.
+pub(super) fn as_seen_by(caller: &Role, mut unit: Unit) -> Unit {
+    if *caller == Role::Known(CertificateRole::ReadOnly) {
+        for option in unit.options.iter_mut().filter(|option| option.name == "Environment") {
+            "<hidden>".clone_into(&mut option.value);
+        }
+    }
+    unit
+}
+
 fn no_unit() -> ApiError {
     api_error(StatusCode::NOT_FOUND, "unit does not exist")
 }
@@ -177,4 +189,15 @@ impl<'a> Assigned<'a> {
             options: unit.options.0.clone(),
         }
     }
+}
+
+#[test]
+fn only_a_reader_is_denied_the_variables_of_a_unit() {
+    let text = "[Service]\nEnvironment=\"PASSWORD=open sesame\"\nExecStart=/bin/web\n";
+    let unit = Unit { options: UnitOptions::parse(text).expect("parses").0, ..Unit::default() };
+    let values = |role| {
+        Vec::from_iter(as_seen_by(&Role::Known(role), unit.clone()).options.into_iter().map(|it| it.value))
+    };
+    assert_eq!(values(CertificateRole::ReadOnly), ["<hidden>", "/bin/web"]);
+    assert!(values(CertificateRole::Admin)[0].contains("sesame"));
 }

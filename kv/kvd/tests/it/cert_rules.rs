@@ -74,6 +74,11 @@ fn start(dir: &Path) -> (Member, Layout, Identity, Identity) {
 /// Starts a member that uses TLS and enforces the certificate rules. Besides its own CA, the member trusts the
 /// PEM-encoded CAs in `others`.
 fn start_trusting(dir: &Path, others: &str) -> (Member, Layout, Identity, Identity) {
+    start_with(dir, others, &[])
+}
+
+/// Starts a member as [`start_trusting`] does, with more flags.
+fn start_with(dir: &Path, others: &str, more: &[&str]) -> (Member, Layout, Identity, Identity) {
     let authority = Authority::new(dir, "ca");
     let own = std::fs::read_to_string(dir.join("ca.pem")).expect("read");
     std::fs::write(dir.join("ca.pem"), own + others).expect("written");
@@ -87,6 +92,7 @@ fn start_trusting(dir: &Path, others: &str) -> (Member, Layout, Identity, Identi
     }
     let text = |path: &Path| path.to_string_lossy().into_owned();
     let mut flags = vec![format!("--client-cert-rules-file={}", text(&rules))];
+    flags.extend(more.iter().map(ToString::to_string));
     for side in ["", "peer-"] {
         flags.push(format!("--{side}cert-file={}", text(&manager.cert)));
         flags.push(format!("--{side}key-file={}", text(&manager.key)));
@@ -241,6 +247,38 @@ fn json_and_the_members_port_are_no_way_around_the_rules() {
 }
 
 #[test]
+fn once_all_keys_are_closed_workers_write_only_their_own_and_the_open_ones() {
+    let dir = tempfile::tempdir().expect("a directory");
+    if !has("etcdctl") {
+        return;
+    }
+    let (_member, layout, worker, manager) = start(dir.path());
+    let run = |who: &Identity, command: &str| who.etcdctl(&layout.client, command, "");
+    for key in ["open//services/", "closed//services/db/"] {
+        run(&manager, &format!("put /_rmachine/{key} ''")).expect(key);
+    }
+    run(&worker, "put /config/a 1").expect("open so far");
+    run(&manager, "put /_rmachine/closed/ ''").expect("all keys are closed");
+    for command in ["put /services/web 1", "get /config/a", "put /_coreos.com/fleet/state/m1/a x"] {
+        run(&worker, command).expect(command);
+    }
+    for (command, reason) in [
+        ("put /config/a 2", "--worker-prefix"),
+        ("del /config/a", "--worker-prefix"),
+        ("put /services0 1", "--worker-prefix"),
+        ("put /services/db/a 1", "closed prefix"),
+        ("put /_rmachine/open//config/ ''", "may not"),
+    ] {
+        let error = run(&worker, command).expect_err(command);
+        assert!(error.contains(reason), "{command}: {error}");
+    }
+    let put_v2 = |key| worker.fetch(Method::PUT, &format!("{}/v2/keys/{key}?value=1", layout.client), "");
+    assert_eq!(put_v2("services/web").expect("answered").0, 201);
+    assert!(put_v2("config/a").expect("answered").1.contains("--worker-prefix"));
+    run(&manager, "put /config/a 3").expect("a manager is not restricted");
+}
+
+#[test]
 fn the_rules_and_closed_prefixes_cover_both_apis() {
     if !has("etcdctl") {
         return;
@@ -260,6 +298,11 @@ fn the_rules_and_closed_prefixes_cover_both_apis() {
     ] {
         let error = who.etcdctl(&layout.client, command, "").expect_err(command);
         assert!(error.contains(closed), "{command}: {error}");
+    }
+    for kind in ["unit", "global", "previous", "update/rollout"] {
+        let command = format!("get /_coreos.com/fleet/{kind}/a.service");
+        let error = reader.etcdctl(&layout.client, &command, "").expect_err("units may hold passwords");
+        assert!(error.contains("may not read"), "{command}: {error}");
     }
     worker.etcdctl(&layout.client, "put /apps/db2 w", "").expect("beside the prefix");
 

@@ -11,7 +11,7 @@ use net_tls::Application;
 use rcgen::{BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair};
 use serde_json::{Value, json};
 
-use super::{Identity, start_trusting};
+use super::{Identity, start_trusting, start_with};
 use crate::process::has;
 
 const DENIED: &str = "a certificate that is limited to the prefix `/app/` may not";
@@ -34,6 +34,26 @@ fn issue(dir: &Path, ca: &Issuer<'_, KeyPair>, name: &str, prefix: &str, life: D
     let pem = params.signed_by(&key, ca).expect("signed").pem() + &key.serialize_pem();
     std::fs::write(dir.join(name), pem).expect("written");
     Identity { ca: dir.join("ca.pem"), cert: dir.join(name), key: dir.join(name) }
+}
+
+#[test]
+fn an_application_cannot_fill_the_store() {
+    if !has("etcdctl") {
+        return;
+    }
+    let dir = tempfile::tempdir().expect("a directory");
+    let (root, ca) = authority();
+    let (_member, layout, _, manager) = start_with(dir.path(), &root, &["--quota-backend-bytes=1000000"]);
+    let app = issue(dir.path(), &ca, "app", "/app/", HOUR);
+    let put = |who: &Identity, key: &str, size: usize| {
+        who.etcdctl(&layout.client, &format!("put {key}"), &"x".repeat(size))
+    };
+    put(&app, "/app/a", 850_000).expect("there is room");
+    let error = put(&app, "/app/b", 80_000).expect_err("the rest is reserved");
+    assert!(error.contains("database space exceeded"), "{error}");
+    put(&manager, "/cluster", 80_000).expect("the cluster uses its reserve");
+    app.etcdctl(&layout.client, "del /app/a", "").expect("an application can free space");
+    assert_eq!(manager.etcdctl(&layout.client, "alarm list", "").expect("listed").trim(), "");
 }
 
 #[test]
