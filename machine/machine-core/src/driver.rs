@@ -176,6 +176,24 @@ pub trait Driver: Send {
         None
     }
 
+    /// Returns whether the machine has no firewall, and [`Self::add_cluster_firewall`] can give it one.
+    fn can_add_cluster_firewall(&self) -> bool {
+        false
+    }
+
+    /// Puts a running machine behind its cluster's firewall, which it creates if necessary. The firewall first admits
+    /// `members`, this workstation and the rules in `open`, so no traffic that is to continue is ever dropped. The
+    /// driver's data changes only if all steps succeed, and the call can be repeated. It takes the firewalls' lock.
+    fn add_cluster_firewall(
+        &mut self,
+        _session: &Session<'_>,
+        _cluster: &MachineName,
+        _members: &[IpAddr],
+        _open: &Rules,
+    ) -> Result<(), DriverError> {
+        Err(DriverError::unsupported(self.name(), "firewall for a cluster"))
+    }
+
     /// Returns the rules of the firewall of [`Self::cluster_network`], or else of the machine's own firewall if the
     /// driver [manages](Self::manages_firewall) one.
     fn firewall_rules(&self, _session: &Session<'_>) -> Result<Rules, DriverError> {

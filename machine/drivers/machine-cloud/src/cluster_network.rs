@@ -44,9 +44,15 @@ impl ClusterNetwork {
             }
             None => return Ok(None),
         };
-        let network = Self { id: Self::id_of(driver, &cluster), cluster };
+        let network = Self::of(driver, &cluster);
         let exists = claims::all(&request.machine.store)?.contains(&network.id);
         Ok((has_flag || exists || request.workstation.wants_hostos()).then_some(network))
+    }
+
+    /// Returns the reference to a cluster's resources at the provider of `driver`.
+    #[must_use]
+    pub fn of(driver: &str, cluster: &MachineName) -> Self {
+        Self { id: Self::id_of(driver, cluster), cluster: cluster.clone() }
     }
 
     /// Returns the id with which a driver tags the shared resources of every cluster that has this name.

@@ -20,7 +20,8 @@ use crate::credentials::{self, Secrets};
 use crate::firewall::ClusterFirewall;
 use crate::record::ServerRecord;
 use crate::{
-    ApiResult, Call, Launch, Owner, Power, Provider, Server, System, Timing, account, cleanup, created,
+    ApiResult, Call, ClusterNetwork, Launch, Owner, Power, Provider, Server, System, Timing, account,
+    cleanup, created,
 };
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
@@ -408,6 +409,33 @@ impl Driver for ServerDriver {
 
     fn cluster_network(&self) -> Option<&MachineName> {
         self.provider.cluster_network().map(|(network, _)| network.cluster())
+    }
+
+    fn can_add_cluster_firewall(&self) -> bool {
+        self.provider.can_add_cluster_firewall()
+    }
+
+    fn add_cluster_firewall(
+        &mut self,
+        session: &Session<'_>,
+        cluster: &MachineName,
+        members: &[IpAddr],
+        open: &Rules,
+    ) -> Result<(), DriverError> {
+        let call = Call::of(session, self.timing);
+        // This fails before anything is created if the credentials are those of another account.
+        self.server(&call, session.place)?;
+        let workstation = self.workstation_address(session.place);
+        let network = ClusterNetwork::of(self.name, cluster);
+        let (_, _lock) = network.enter(&call, session.place)?;
+        self.provider.prepare_cluster_firewall(&call, session.place, &network)?;
+        let firewall = self.firewall(session)?;
+        // The present rules are not read, because that would warn that the firewall does not protect this server.
+        firewall.admit(members, workstation, &Rules::new())?;
+        firewall.change(open, &Rules::new())?;
+        self.provider.apply_cluster_firewall(&call, session.place)?;
+        self.record.get_mut().set_setting("ClusterNetwork", serde_json::json!(network));
+        Ok(())
     }
 
     fn firewall_rules(&self, session: &Session<'_>) -> Result<Rules, DriverError> {

@@ -54,9 +54,19 @@ impl ClusterFirewall<'_> {
             // An empty list means that this machine is leaving. The other members still need the rules.
             return Ok(());
         }
+        self.admit(members, workstation, &self.rules()?)
+    }
+
+    /// Admits the members and the workstation to a firewall that has at least the rules in `present`.
+    pub(crate) fn admit(
+        &self,
+        members: &[IpAddr],
+        workstation: Option<IpAddr>,
+        present: &Rules,
+    ) -> ApiResult<()> {
         let earlier = self.admitted()?;
         let wanted = of_cluster(members, workstation, &[KV_PORT, API_PORT, FLEET_PORT], &earlier);
-        let add = &wanted - &self.rules()?;
+        let add = &wanted - present;
         let admitted = &earlier | &add;
         self.save(&admitted)?;
         self.provider.change(&self.call, self.machine, self.network, &add, &(&earlier - &wanted))?;

@@ -95,6 +95,27 @@ pub trait Provider: Send {
         None
     }
 
+    /// Returns whether the existing server has no firewall, and can be put behind that of its cluster.
+    fn can_add_cluster_firewall(&self) -> bool {
+        false
+    }
+
+    /// Creates the cluster's missing resources for an existing server, which it does not change. Afterwards
+    /// [`Self::cluster_network`] returns `network`. The caller holds the network's lock.
+    fn prepare_cluster_firewall(
+        &mut self,
+        _call: &Call<'_>,
+        _machine: &MachineDir,
+        _network: &ClusterNetwork,
+    ) -> ApiResult<()> {
+        Err(no_rules())
+    }
+
+    /// Puts the existing server behind the firewall that [`Self::prepare_cluster_firewall`] has created.
+    fn apply_cluster_firewall(&self, _call: &Call<'_>, _machine: &MachineDir) -> ApiResult<()> {
+        Err(no_rules())
+    }
+
     /// Returns the account that the credentials belong to, if the provider reports it.
     fn account(&self, _call: &Call<'_>) -> ApiResult<Option<String>> {
         Ok(None)

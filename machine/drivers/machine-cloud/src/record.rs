@@ -66,7 +66,7 @@ impl ServerRecord {
         }
     }
 
-    pub(crate) fn set_setting(&mut self, key: &str, value: String) {
+    pub(crate) fn set_setting(&mut self, key: &str, value: impl Into<Value>) {
         if let Some(Value::Object(settings)) = &mut self.provider_settings {
             settings.insert(key.into(), value.into());
         }

@@ -126,6 +126,14 @@ impl Client<'_> {
         Ok(vpc.id)
     }
 
+    /// Gives an existing droplet the cluster's tag, and so its firewall.
+    pub(crate) fn tag_droplet(&self, droplet: u64, owner: Owner) -> ApiResult<()> {
+        let body =
+            json!({ "resources": [{ "resource_id": droplet.to_string(), "resource_type": "droplet" }] });
+        let path = format!("{TAGS}/{}/resources", tag_of(owner));
+        self.call.retry(|| self.send("POST", &path, &body)).map(drop)
+    }
+
     fn ensure_vpc(&self, request: &Value, is_wanted: &dyn Fn(&Vpc) -> bool) -> ApiResult<Vpc> {
         let create = || {
             self.call.step(format!("creating the VPC {}", request["name"].as_str().unwrap_or_default()));

@@ -4,7 +4,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use machine_cloud::credentials::Secrets;
-use machine_cloud::{ServerDriver, Timing, stored_settings};
+use machine_cloud::{ClusterNetwork, ServerDriver, Timing, stored_settings};
 use machine_core::driver::{Driver, DriverError, MachineDir, Session, SshEndpoint};
 use machine_core::firewall::Rules;
 use machine_driver::CreateRequest;
@@ -159,6 +159,22 @@ impl Driver for DigitalOceanDriver {
 
     fn cluster_network(&self) -> Option<&MachineName> {
         self.server.cluster_network()
+    }
+
+    fn can_add_cluster_firewall(&self) -> bool {
+        self.server.can_add_cluster_firewall()
+    }
+
+    fn add_cluster_firewall(
+        &mut self,
+        session: &Session<'_>,
+        cluster: &MachineName,
+        members: &[IpAddr],
+        open: &Rules,
+    ) -> Result<(), DriverError> {
+        self.server.add_cluster_firewall(session, cluster, members, open)?;
+        self.record[CLUSTER_NETWORK] = json!(ClusterNetwork::of(crate::NAME, cluster));
+        Ok(())
     }
 
     fn firewall_rules(&self, session: &Session<'_>) -> Result<Rules, DriverError> {

@@ -9,6 +9,7 @@ use machine_cloud::{
     user_data,
 };
 use machine_core::driver::{DriverError, MachineDir};
+use machine_core::firewall::Rules;
 use machine_driver::Resource;
 use machine_types::State;
 use serde_json::json;
@@ -239,6 +240,40 @@ impl Provider for DropletProvider {
 
     fn cluster_network(&self) -> Option<(&ClusterNetwork, &dyn Firewall)> {
         Some((self.cluster_network.as_ref()?, self))
+    }
+
+    fn can_add_cluster_firewall(&self) -> bool {
+        self.cluster_network.is_none() && self.adopted.is_none()
+    }
+
+    fn prepare_cluster_firewall(
+        &mut self,
+        call: &Call<'_>,
+        machine: &MachineDir,
+        network: &ClusterNetwork,
+    ) -> ApiResult<()> {
+        let client = self.client(call)?;
+        let owner = network.owner(machine)?;
+        // The droplet cannot move, so the VPC is only for later droplets, and may be in another region.
+        let region = client.region_of_cluster(owner)?.unwrap_or_else(|| self.config.region.clone());
+        client.prepare_cluster(
+            machine,
+            network,
+            owner,
+            &mut DropletConfig { region, ..self.config.clone() },
+        )?;
+        self.cluster_network = Some(network.clone());
+        Ok(())
+    }
+
+    fn apply_cluster_firewall(&self, call: &Call<'_>, machine: &MachineDir) -> ApiResult<()> {
+        let missing = || DriverError::failed("the droplet or its cluster's firewall is missing");
+        let network = self.cluster_network.as_ref().ok_or_else(missing)?;
+        let client = self.client(call)?;
+        let droplet = self.find_droplet(&client)?.ok_or_else(missing)?;
+        client.tag_droplet(droplet, network.owner(machine)?)?;
+        // A change of no rule waits until the firewall protects the droplet.
+        self.change(call, machine, network, &Rules::new(), &Rules::new())
     }
 
     fn knows(&self, call: &Call<'_>, machine: &MachineDir) -> ApiResult<bool> {

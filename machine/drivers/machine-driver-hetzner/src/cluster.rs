@@ -1,5 +1,6 @@
 //! Manages the firewall, the network and the placement group of a cluster. The request that creates a server refers to
-//! all three, so the server is never without its firewall.
+//! all three, so the server is never without its firewall. A server that was created without them can get the firewall
+//! and the network later.
 
 use std::net::{IpAddr, Ipv4Addr};
 
@@ -8,7 +9,7 @@ use machine_core::driver::{DriverError, MachineDir};
 use serde_json::{Value, json};
 
 use crate::Hetzner;
-use crate::api::{Api, Object};
+use crate::api::{Action, Api, Object};
 use crate::create::NewServer;
 use crate::firewall::{Format, first_entries};
 use crate::location::{self, Choice};
@@ -68,25 +69,9 @@ pub(crate) fn prepare(
     owner: Owner,
     server: &mut NewServer<'_>,
 ) -> ApiResult<(Choice, Object)> {
-    let ensure = |kind: &str, mut body: Value| {
-        let name = cluster.name(owner);
-        body["name"] = json!(name);
-        for (key, value) in owner.labels() {
-            body["labels"][key] = value.into();
-        }
-        let what = kind.replace('_', " ");
-        let create = || {
-            api.call.step(format!("creating the {what} {name}"));
-            api.send("POST", &format!("/{kind}s"), &body).map(drop)
-        };
-        claims::find_or_create(api.call, &what, || api.shared(kind, owner), create)
-    };
-
+    let ensure = |kind: &str, body: Value| ensure(api, cluster, owner, kind, body);
     let choice = location::choose(settings, api, server, api.shared(NETWORK, owner)?.as_ref())?;
-    let range = format!("{RANGE}/16");
-    let subnet = json!({ "type": "cloud", "ip_range": range, "network_zone": choice.zone });
-    let labels = json!({ location::LABEL: choice.names[0] });
-    let network = ensure(NETWORK, json!({ "ip_range": range, "subnets": [subnet], "labels": labels }))?;
+    let network = ensure(NETWORK, describe_network(&choice.zone, &choice.names[0]))?;
     server.networks.push(network.id);
 
     let firewall = if let Some(firewall) = api.shared(FIREWALL, owner)? {
@@ -116,6 +101,94 @@ pub(crate) fn prepare(
         }
     }
     Ok((choice, network))
+}
+
+/// Returns one of the cluster's resources. If it is missing, creates it from `body`.
+fn ensure(
+    api: &Api<'_>,
+    cluster: &ClusterNetwork,
+    owner: Owner,
+    kind: &str,
+    mut body: Value,
+) -> ApiResult<Object> {
+    let name = cluster.name(owner);
+    body["name"] = json!(name);
+    for (key, value) in owner.labels() {
+        body["labels"][key] = value.into();
+    }
+    let what = kind.replace('_', " ");
+    let create = || {
+        api.call.step(format!("creating the {what} {name}"));
+        api.send("POST", &format!("/{kind}s"), &body).map(drop)
+    };
+    claims::find_or_create(api.call, &what, || api.shared(kind, owner), create)
+}
+
+fn describe_network(zone: &str, location: &str) -> Value {
+    let range = format!("{RANGE}/16");
+    let subnet = json!({ "type": "cloud", "ip_range": range, "network_zone": zone });
+    json!({ "ip_range": range, "subnets": [subnet], "labels": { location::LABEL: location } })
+}
+
+/// Creates the cluster's missing network and firewall for a server that exists already.
+pub(crate) fn prepare_for_existing(
+    settings: &Hetzner,
+    api: &Api<'_>,
+    machine: &MachineDir,
+    cluster: &ClusterNetwork,
+) -> ApiResult<()> {
+    let owner = cluster.owner(machine)?;
+    let server = existing(api, machine)?;
+    let location = server.location().unwrap_or_default();
+    let locations = api.list("locations", ("sort", "id"))?;
+    let zone = locations.iter().find(|it| it.name == location).map(location::zone_of).unwrap_or_default();
+    let network = ensure(api, cluster, owner, NETWORK, describe_network(zone, location))?;
+    if let Some(other) = location::zone_of_network(&network).filter(|other| *other != zone) {
+        return Err(DriverError::check(format!(
+            "the cluster's network is in the zone {other}, and {location} is not"
+        ))
+        .hint("give this server a firewall in Hetzner's console")
+        .into());
+    }
+    ensure(api, cluster, owner, FIREWALL, json!({ "rules": first_entries(settings) })).map(drop)
+}
+
+/// Applies the cluster's firewall to a server that exists already, and attaches the server to the cluster's network.
+pub(crate) fn attach_existing(
+    api: &Api<'_>,
+    machine: &MachineDir,
+    cluster: &ClusterNetwork,
+) -> ApiResult<()> {
+    let owner = cluster.owner(machine)?;
+    let server = existing(api, machine)?.id;
+    let find = |kind| -> ApiResult<Object> {
+        Ok(api.shared(kind, owner)?.ok_or_else(|| cluster.missing_firewall())?)
+    };
+    // Each attempt looks first, because Hetzner refuses to repeat either request.
+    let actions: Vec<Action> = api.call.retry(|| {
+        let firewall = find(FIREWALL)?;
+        if firewall.items("applied_to").iter().any(|target| target["server"]["id"] == server) {
+            return Ok(Vec::new());
+        }
+        let body = json!({ "apply_to": [{ "type": "server", "server": { "id": server } }] });
+        api.send("POST", &format!("/firewalls/{}/actions/apply_to_resources", firewall.id), &body)?
+            .field("actions")
+    })?;
+    actions.iter().try_for_each(|action| api.finish(action))?;
+    let action: Option<Action> = api.call.retry(|| {
+        let network = find(NETWORK)?;
+        if network.items("servers").contains(&server.into()) {
+            return Ok(None);
+        }
+        let path = format!("/servers/{server}/actions/attach_to_network");
+        api.send("POST", &path, &json!({ "network": network.id }))?.field("action")
+    })?;
+    action.iter().try_for_each(|action| api.finish(action))
+}
+
+fn existing(api: &Api<'_>, machine: &MachineDir) -> ApiResult<Object> {
+    let missing = || DriverError::failed(format!("Hetzner has no server of machine `{}`", machine.name));
+    Ok(api.owned("servers", Some(machine.id))?.pop().ok_or_else(missing)?)
 }
 
 /// Records the location that accepted the cluster's first server, so that later servers try it first. `network` is the

@@ -162,10 +162,10 @@ fn first_of(api: &Api<'_>, kind: &str, ids: &[u64]) -> ApiResult<Option<Object>>
     ids.first().map_or(Ok(None), |id| optional(api.get(&format!("/{kind}s/{id}"), kind)))
 }
 
-fn zone_of(location: &Object) -> &str {
+pub(crate) fn zone_of(location: &Object) -> &str {
     location.other["network_zone"].as_str().unwrap_or_default()
 }
 
-fn zone_of_network(network: &Object) -> Option<&str> {
+pub(crate) fn zone_of_network(network: &Object) -> Option<&str> {
     network.other["subnets"][0]["network_zone"].as_str()
 }

@@ -112,6 +112,30 @@ impl Provider for Hetzner {
         Some(format!("{} {}", self.endpoint, crate::token::find(self.api_token.as_ref()).ok()?))
     }
 
+    fn can_add_cluster_firewall(&self) -> bool {
+        // Ours would widen the user's own firewalls. A server in another network would get another private address.
+        let has_own = !self.firewalls.is_empty() || !self.networks.is_empty();
+        self.cluster_network.is_none() && self.adopted.is_none() && !has_own
+    }
+
+    fn prepare_cluster_firewall(
+        &mut self,
+        call: &Call<'_>,
+        machine: &MachineDir,
+        network: &ClusterNetwork,
+    ) -> ApiResult<()> {
+        cluster::prepare_for_existing(self, &Api::new(self, call)?, machine, network)?;
+        self.cluster_network = Some(network.clone());
+        Ok(())
+    }
+
+    fn apply_cluster_firewall(&self, call: &Call<'_>, machine: &MachineDir) -> ApiResult<()> {
+        let Some(network) = &self.cluster_network else {
+            return Err(DriverError::failed("the server's cluster has no firewall").into());
+        };
+        cluster::attach_existing(&Api::new(self, call)?, machine, network)
+    }
+
     fn knows(&self, call: &Call<'_>, machine: &MachineDir) -> ApiResult<bool> {
         Ok(self.adopted.is_some() || cleanup::is_known(call, machine, self)?)
     }

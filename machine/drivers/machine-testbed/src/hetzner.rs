@@ -112,6 +112,9 @@ impl Service for HetznerMock {
                 Response { status: "204 No Content".into(), body: String::new() }
             }
             ("POST", ["servers"]) => self.create(body),
+            ("POST", ["servers", _, "actions", "attach_to_network"]) => {
+                self.attach_to_network(id, &body["network"])
+            }
             (verb, ["servers", _]) | (_, &["servers", _, "actions", verb]) => self.change(id, verb),
             _ => error(404, "not_found"),
         }

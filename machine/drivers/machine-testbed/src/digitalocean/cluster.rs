@@ -40,6 +40,14 @@ impl DigitalOceanMock {
                 self.tags.insert(body["name"].as_str()?.into());
                 Response::ok(json!({ "tag": body }))
             }
+            ("POST", ["tags", name, "resources"]) if self.tags.contains(*name) => {
+                let droplet = body["resources"][0]["resource_id"].as_str()?.parse::<u64>().ok()?;
+                let tags = self.droplets.get_mut(&droplet)?.object["tags"].as_array_mut()?;
+                if !tags.contains(&json!(name)) {
+                    tags.push(json!(name));
+                }
+                no_content()
+            }
             ("GET", ["firewalls"]) => page(request, "firewalls", self.firewalls.iter()),
             ("POST" | "PUT", ["firewalls", ..]) => self.store_firewall(body),
             ("GET", ["firewalls", _]) => {

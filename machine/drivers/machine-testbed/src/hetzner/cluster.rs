@@ -68,6 +68,14 @@ impl HetznerMock {
                 self.shared.get_mut(&id)?.1["rules"] = json!(rules);
                 Response::ok(json!({ "actions": [self.describe(id)] }))
             }
+            ("POST", [_, "actions", "apply_to_resources"]) => {
+                let server = body["apply_to"][0]["server"]["id"].as_u64()?;
+                if self.users(id).contains(&server) {
+                    return Some(error(422, "firewall_already_applied"));
+                }
+                append(&mut self.servers.get_mut(&server)?.object["firewalls"], json!({ "firewall": id }));
+                Response::ok(json!({ "actions": [self.describe(server)] }))
+            }
             ("PUT", [_]) => {
                 self.shared.get_mut(&id)?.1["labels"] = body["labels"].clone();
                 Response::ok(json!({ kind: self.with_users(id) }))
@@ -82,6 +90,16 @@ impl HetznerMock {
                 .map(|_| Response { status: "204 No Content".into(), body: String::new() })?,
             _ => return None,
         })
+    }
+
+    pub(super) fn attach_to_network(&mut self, id: u64, network: &Value) -> Response {
+        let Some(server) = self.servers.get_mut(&id) else { return error(404, "not_found") };
+        if references(&server.object).any(|used| *network == used) {
+            return error(409, "server_already_attached");
+        }
+        append(&mut server.object["networks"], network.clone());
+        server.object["private_net"] = private_addresses(&server.object);
+        self.action(id)
     }
 
     /// Checks a new server against the resources that it refers to. Returns an error code if they are incompatible.
@@ -124,6 +142,10 @@ pub(super) fn private_addresses(server: &Value) -> Value {
     networks
         .map(|id| json!({ "network": id, "ip": if id == 7 { "10.0.0.2" } else { &in_cluster } }))
         .collect()
+}
+
+fn append(list: &mut Value, item: Value) {
+    *list = list.as_array().into_iter().flatten().cloned().chain([item]).collect();
 }
 
 fn references(server: &Value) -> impl Iterator<Item = u64> {

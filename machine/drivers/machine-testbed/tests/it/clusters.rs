@@ -61,6 +61,47 @@ fn the_first_machine_creates_what_is_shared_and_the_last_removes_it() {
     machines_share_one_of_each::<DigitalOceanMock>(OCEAN);
 }
 
+fn plain_machines_get_the_firewall_later<S: Service>(kind: &dyn DriverKind, is_protected: fn(&S) -> bool) {
+    let mock = &Mock::<S>::start();
+    let mut first = first_of_cluster();
+    first.hostos = false;
+    let fixtures = ["a", "b"].map(|name| first.beside(name));
+    let plain = fixtures.each_ref().map(|fixture| create(kind, mock, fixture, "").unwrap());
+    assert!(!is_protected(&mock.world().service));
+    let cluster = "prod".parse().unwrap();
+    let member = IpAddr::from([192, 0, 2, 1]);
+    let web = admitting(&[Ports::one(Protocol::Tcp, 80)], &Source::ANYWHERE);
+    let mut drivers = Vec::new();
+    for (fixture, mut driver) in fixtures.iter().zip(plain) {
+        assert!(driver.can_add_cluster_firewall());
+        let session = fixture.session();
+        // A command that is interrupted before it has saved the machine's record repeats the call.
+        for _ in 0..2 {
+            driver.add_cluster_firewall(&session, &cluster, &[member], &web).unwrap();
+        }
+        let saved = kind.load(session.place, driver.data()).unwrap();
+        assert!(saved.cluster_network() == Some(&cluster) && !saved.can_add_cluster_firewall());
+        drivers.push(driver);
+    }
+    assert!(is_protected(&mock.world().service));
+    let rules = drivers[0].firewall_rules(&fixtures[0].session()).unwrap();
+    assert!(rules.is_superset(&web) && rules.contains(&(Ports::all(Protocol::Udp), member.into())));
+    for (fixture, mut driver) in fixtures.iter().zip(drivers) {
+        driver.remove(&fixture.session()).unwrap();
+    }
+    assert_eq!(mock.resources(), [""; 0]);
+}
+
+#[test]
+fn a_cluster_without_a_firewall_gets_one_and_the_last_machine_removes_it() {
+    plain_machines_get_the_firewall_later::<HetznerMock>(&kind::<Hetzner>(), |mock| {
+        mock.servers().iter().all(|it| it["firewalls"][0].is_object() && it["private_net"][0].is_object())
+    });
+    plain_machines_get_the_firewall_later::<DigitalOceanMock>(OCEAN, |mock| {
+        mock.droplets().iter().all(|it| it["tags"].to_string().contains("rmachine-cluster:"))
+    });
+}
+
 /// Checks the firewall while members join and leave. `entries` selects the mock's list of rules. The rules in `users`
 /// are added to that list, as if by a user in the provider's console.
 fn members_come_and_go<S: Service>(
