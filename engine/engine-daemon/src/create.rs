@@ -29,6 +29,10 @@ use super::{BoxFuture, Daemon};
 /// any volumes that were populated from the image.
 const DATA_SYNC: Duration = Duration::from_secs(5);
 
+/// The file that fleetd creates on the machines of a cluster whose container logs are rotated. It is not a setting in
+/// `daemon.json`, because the engine would need a restart, and its options would be invalid with another log driver.
+const LIMIT_LOGS: &str = "/etc/docker/limit-logs";
+
 /// The file systems that must be synced because a volume on them was just populated. Each is identified by one of its
 /// directories.
 type Filled = BTreeSet<PathBuf>;
@@ -71,6 +75,7 @@ impl Daemon {
         };
         let image_config = image.as_ref().and_then(|image| image.config.config.as_ref());
         request.complete(image_config.unwrap_or(&RunConfig::default()), &self.config, &LocalSystem)?;
+        limit_log(&mut request.host.log_config, || std::path::Path::new(LIMIT_LOGS).exists());
         let id = random::id();
         let name = self.reserve_name(&request.name, &id)?;
         let mut made = self.create_reserved(&id, &name, request, image.as_deref(), &images);
@@ -293,4 +298,27 @@ fn foreign_platform(image: &Platform) -> Option<String> {
             "The requested image's platform ({image}) does not match the detected host platform ({here}) and no specific platform was requested"
         )
     })
+}
+
+/// Gives a log that would grow without limit the limits of the driver `local`, if the machine `wants_limit`.
+fn limit_log(log: &mut engine_api::host_config::LogConfig, wants_limit: impl FnOnce() -> bool) {
+    if log.kind == "json-file" && !log.config.contains_key("max-size") && wants_limit() {
+        log.config.insert("max-size".into(), "20m".into());
+        log.config.entry("max-file".into()).or_insert_with(|| "5".into());
+    }
+}
+
+#[test]
+fn only_a_log_without_a_chosen_size_is_limited() {
+    let limited = |log: serde_json::Value, wants_limit: bool| {
+        let mut log = serde_json::from_value(log).expect("a log's settings");
+        limit_log(&mut log, || wants_limit);
+        serde_json::json!(log.config).to_string()
+    };
+    let plain = serde_json::json!({ "Type": "json-file" });
+    assert_eq!(limited(plain.clone(), true), r#"{"max-file":"5","max-size":"20m"}"#);
+    assert_eq!(limited(plain, false), "{}");
+    assert_eq!(limited(serde_json::json!({ "Type": "syslog" }), true), "{}");
+    let unlimited = serde_json::json!({ "Type": "json-file", "Config": { "max-size": "-1" } });
+    assert_eq!(limited(unlimited, true), r#"{"max-size":"-1"}"#);
 }

@@ -62,6 +62,8 @@ impl Session {
         }
         if session.api.access.is_enabled() {
             session.tasks.spawn(crate::access::keep(session.api.clone()));
+            let registry = session.registry.clone();
+            session.spawn(async move { swarm_node::hosted::defaults::follow(registry.client()).await });
         }
         session.spawn(session.api.clone().run_rollouts());
         if swarm::hosted::is_main(config) {

@@ -1,5 +1,6 @@
-//! Removes the access that releases up to 0.4.0 gave to workers. A new cluster starts without that access. An older
-//! cluster may rely on it, and keeps it until `rmachine cluster harden`.
+//! Gives a new cluster its safe settings, and removes the access that releases up to 0.4.0 gave to workers. An older
+//! cluster may rely on that access, and keeps it until `rmachine cluster harden`. The settings that are newer than that
+//! are planned by the command itself.
 
 use std::collections::BTreeSet;
 
@@ -11,11 +12,63 @@ use machine_types::MachineName;
 
 use crate::applications::{Applications, State};
 use crate::connection::{Connection, TIMEOUT};
+use crate::kv::Kv;
 use crate::{cluster, keys, quorum};
 
 /// A command that succeeds only on a release that supports the hardening rules. `fleetctl create-key` was added in the
 /// same release as those rules.
 const CHECK_RELEASE: &str = "PATH=/opt/rmachine/bin:$PATH; fleetctl create-key --help";
+
+/// Gives a new cluster the safe settings that no script can depend on lacking. Failures are printed as warnings.
+pub fn apply_defaults(context: &Context, cluster: &MachineName) {
+    let apply = || {
+        in_store(context, cluster, async |store| {
+            store.confine_workers().await?;
+            store.set_machine_defaults().await
+        })
+    };
+    if let Err(failure) = crate::kv::retry(TIMEOUT, apply) {
+        eprintln!(
+            "warning: the cluster lacks its safe settings until `rmachine cluster harden {cluster}`: {}",
+            failure.message
+        );
+    }
+}
+
+/// Reads or changes the settings in a cluster's store.
+pub fn in_store<T>(
+    context: &Context,
+    cluster: &MachineName,
+    work: impl AsyncFnOnce(swarm_node::cluster::Cluster) -> anyhow::Result<T>,
+) -> Result<T, Failure> {
+    Connection::open(context, cluster, TIMEOUT)?.membership(work)
+}
+
+/// Returns those of the `running` machines whose release is 0.5.0 or older. They ignore the settings that came later.
+pub fn older_machines(kv: &Kv, running: &BTreeSet<MachineName>) -> Vec<MachineName> {
+    let answers = kv.get_from_each("/access/features", |name| running.contains(name));
+    answers.into_iter().filter(|(_, answer)| answer.is_err()).map(|(name, _)| name).collect()
+}
+
+/// Returns what workers can do until [`harden`], each as the end of a sentence that begins with "workers can". Returns
+/// `None` if this workstation is not an administrator's, and so cannot see the settings.
+pub fn openings(
+    context: &Context,
+    cluster: &MachineName,
+    member: &MachineName,
+) -> Result<Option<Vec<String>>, Failure> {
+    if !keys::is_administrator(&context.store.cluster(cluster)) {
+        return Ok(None);
+    }
+    let store = Connection::open(context, cluster, TIMEOUT)?;
+    let missing = missing(&store, &Applications::new(context, cluster, member))?;
+    Ok(Some(missing.iter().map(Opening::to_string).collect()))
+}
+
+/// Returns the warning about one of the [`openings`].
+pub fn warning(cluster: &MachineName, opening: &str) -> String {
+    format!("workers can {opening}: `rmachine cluster harden {cluster}` ends that")
+}
 
 /// Restricts a new cluster so that units submitted by workers cannot run on managers. Failures are printed as warnings.
 pub fn confine_workers(context: &Context, cluster: &MachineName) {
@@ -33,18 +86,9 @@ pub fn confine_workers(context: &Context, cluster: &MachineName) {
 /// Returns a warning for each kind of access that hardening would take from workers. Each warning names the command to
 /// run. `member` must be a machine whose store member is serving.
 pub fn warnings(context: &Context, cluster: &MachineName, member: &MachineName) -> Vec<String> {
-    if !keys::is_administrator(&context.store.cluster(cluster)) {
-        return Vec::new();
-    }
-    let read = || {
-        missing(&Connection::open(context, cluster, TIMEOUT)?, &Applications::new(context, cluster, member))
-    };
     // Errors are ignored here, because `status` reports an unresponsive store separately.
-    let missing = read().unwrap_or_default();
-    missing
-        .iter()
-        .map(|opening| format!("workers can {opening}: `rmachine cluster harden {cluster}` ends that"))
-        .collect()
+    let openings = openings(context, cluster, member).ok().flatten().unwrap_or_default();
+    openings.iter().map(|opening| warning(cluster, opening)).collect()
 }
 
 /// Applies all missing restrictions, and reports each of them.

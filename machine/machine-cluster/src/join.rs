@@ -330,7 +330,7 @@ fn become_member(
     deliver(context, plan, machine, recorded, printer)?;
     wait(context, plan, machine, printer)?;
     if plan.entries[&machine.record.name] == Entry::Found {
-        crate::hardening::confine_workers(context, cluster);
+        crate::hardening::apply_defaults(context, cluster);
     }
     Ok(())
 }

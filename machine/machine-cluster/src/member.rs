@@ -235,6 +235,8 @@ fn request(context: &Context, plan: &Plan, machine: &Machine, address: Ipv4Addr)
     let labels = machine.record.host_options.engine_options.labels.iter();
     request.metadata = labels.filter(|pair| pair.contains('=')).cloned().collect();
     request.is_slow = plan.is_overloaded;
+    // The user's own firewall may block WireGuard's port, so only a firewall that we manage allows this default.
+    request.encrypts_overlays = plan.entries[name] == Entry::Found && machine.driver.manages_firewall();
     if plan.is_crowded || plan.is_overloaded {
         request.heartbeat_ms = CROWDED_HEARTBEAT_MS;
     }

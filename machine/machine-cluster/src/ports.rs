@@ -2,7 +2,7 @@
 //!
 //! The rules are stored only at the provider, so they can be changed even if no machine is reachable.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::thread;
 use std::time::Duration;
@@ -11,7 +11,8 @@ use machine_control::context::Context;
 use machine_control::engine;
 use machine_control::failure::Failure;
 use machine_control::joined::provider;
-use machine_control::machine::Machine;
+use machine_control::machine::{Machine, READY_LIMIT, locked};
+use machine_control::progress::Printer;
 use machine_core::driver::Protocol;
 use machine_core::firewall::{Ports, Rules, Source, admitting, closing, is_open};
 use machine_core::ports::{ENGINE_PORT, SSH_PORT};
@@ -20,6 +21,7 @@ use machine_types::MachineName;
 use serde_json::Value;
 
 use crate::firewall::{self, by_shared_firewall, in_session};
+use crate::roster::{self, Change};
 use crate::{cluster, keys, kubernetes};
 
 const TIMEOUT: Duration = Duration::from_secs(3);
@@ -87,6 +89,51 @@ pub fn close(
         .try_for_each(|(machine, remove)| change(context, machine, &Rules::new(), remove))
 }
 
+/// Returns the ports that a cluster's containers, services and Kubernetes Services publish. Unlike a warning, a new
+/// firewall must not miss any, so this fails unless every machine answers.
+pub fn published(context: &Context, name: &MachineName) -> Result<BTreeSet<Ports>, Failure> {
+    let mut bindings = Bindings::new();
+    for machine in cluster::all_machines(context, name)? {
+        let machine = provider::view(machine)?;
+        bindings.extend(published_by_engine(context, &machine).ok_or_else(|| {
+            Failure::new(format!(
+                "the engine of `{}` does not say which ports it publishes",
+                machine.record.name
+            ))
+            .hint(format!("see `rmachine status --cluster {name}`"))
+        })?);
+    }
+    match kubernetes::status::published_ports(context, name, TIMEOUT) {
+        Ok(of_services) => bindings.extend(of_services),
+        // A user's request also fails if the cluster has no Kubernetes.
+        Err(failure) if keys::is_login(&context.store.cluster(name)) => {
+            eprintln!("note: no ports of Kubernetes are known: {}", failure.message);
+        }
+        Err(failure) => return Err(failure),
+    }
+    Ok(bindings.into_keys().map(|(it, _)| Ports::one(it.protocol, it.port)).collect())
+}
+
+/// Puts a machine that was created without a firewall behind its cluster's. The `open` ports stay open to all addresses.
+pub fn add_firewall(
+    context: &Context,
+    name: &MachineName,
+    machine: &MachineName,
+    open: &[Ports],
+) -> Result<(), Failure> {
+    let members =
+        Vec::from_iter(cluster::load(context, name)?.members.values().map(|it| IpAddr::from(it.address)));
+    let (mut server, _lock) = locked(context, machine)?;
+    // Other workstations must learn of the firewall. The first request covers an interruption, and the second a sync
+    // that runs meanwhile.
+    roster::request(context, &server, Change::Entry)?;
+    let rules = admitting(open, &Source::ANYWHERE);
+    server.drive(context, &Printer::new(machine), READY_LIMIT, |driver, session| {
+        driver.add_cluster_firewall(session, name, &members, &rules)
+    })?;
+    roster::request(context, &server, Change::Entry)
+}
+
 /// Prints a warning if the cluster has machines to which its rules do not apply.
 pub fn warn_of_outsiders(context: &Context, name: &MachineName) {
     let machines = cluster::all_machines(context, name).unwrap_or_default();
@@ -138,30 +185,25 @@ pub fn warn_of_closed(context: &Context, name: &MachineName) {
 /// Returns the ports that the machines publish at their public addresses. Machines that do not answer are skipped.
 fn published_by_engines(context: &Context, machines: &[&Machine]) -> Bindings {
     thread::scope(|scope| {
-        let mut queries = Vec::new();
-        for machine in machines {
-            let name = &machine.record.name;
-            let public: Option<IpAddr> = machine.driver.address().and_then(|address| address.parse().ok());
-            let keys = &machine.place.dir;
-            queries.push(scope.spawn(move || {
-                // The engine of another workstation's machine is reached through a relay, which `url` opens.
-                let stored = Machine::load(context, name).ok()?;
-                let url = if stored.driver.has_own_engine() {
-                    stored.url().ok()?
-                } else {
-                    stored.driver.engine_url()?
-                };
-                let get = |path| {
-                    serde_json::from_slice::<Value>(&engine::get(&url, keys, path, TIMEOUT).ok()?).ok()
-                };
-                let mut bindings = bindings_of_list(&get("/containers/json")?);
-                bindings.retain(|(_, only_at), _| only_at.is_none() || *only_at == public);
-                bindings.extend(bindings_of_ingress(&get("/_node/ports").unwrap_or_default()));
-                Some(bindings)
-            }));
-        }
+        let names = machines.iter().map(|machine| &machine.record.name);
+        let query = |name| published_by_engine(context, &firewall::load(context, name).ok()?);
+        let queries = Vec::from_iter(names.map(|name| scope.spawn(move || query(name))));
         queries.into_iter().filter_map(|query| query.join().ok()?).flatten().collect()
     })
+}
+
+fn published_by_engine(context: &Context, machine: &Machine) -> Option<Bindings> {
+    let public: Option<IpAddr> = machine.driver.address().and_then(|address| address.parse().ok());
+    // The engine of another workstation's machine is reached through a relay, which `url` opens.
+    let stored = Machine::load(context, &machine.record.name).ok()?;
+    let url = if stored.driver.has_own_engine() { stored.url().ok()? } else { stored.driver.engine_url()? };
+    let get = |path| {
+        serde_json::from_slice::<Value>(&engine::get(&url, &machine.place.dir, path, TIMEOUT).ok()?).ok()
+    };
+    let mut bindings = bindings_of_list(&get("/containers/json")?);
+    bindings.retain(|(_, only_at), _| only_at.is_none() || *only_at == public);
+    bindings.extend(bindings_of_ingress(&get("/_node/ports").unwrap_or_default()));
+    Some(bindings)
 }
 
 fn one_for_each_firewall(context: &Context, name: &MachineName) -> Result<Vec<Machine>, Failure> {
@@ -181,7 +223,7 @@ fn one_for_each_firewall(context: &Context, name: &MachineName) -> Result<Vec<Ma
     }
     if groups.is_empty() {
         return Err(Failure::new(format!("cluster `{name}` has no firewall of its own")).hint(
-            "clusters at Hetzner and DigitalOcean get one with `create --hostos`; on EC2, rmachine must manage the \
+            "clusters at Hetzner and DigitalOcean get one with `rmachine cluster harden`; on EC2, rmachine must manage the \
              security groups; local machines have `rmachine port`",
         ));
     }

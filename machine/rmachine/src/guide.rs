@@ -167,7 +167,11 @@ pub(crate) const EXAMPLES: &[(&str, &str)] = &[
          rmachine cluster port add prod 5432 --from 198.51.100.0/24",
     ),
     ("cluster backup", "rmachine cluster backup demo demo.db"),
-    ("cluster harden", "rmachine cluster harden demo"),
+    (
+        "cluster harden",
+        "rmachine cluster harden demo --dry-run
+         rmachine cluster harden demo --worker-prefix /services/",
+    ),
     ("cluster rotate", "rmachine cluster rotate demo"),
     (
         "cluster backups",

@@ -9,8 +9,12 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::cluster::Cluster;
+use crate::hosted::defaults;
 use crate::restore::keys::{APPLICATIONS, REVOKED, SETTINGS, SSH_ACCOUNTS, removed_id};
-use crate::rules::{CLOSED_PREFIXES, CONFINED_WORKERS};
+use crate::rules::{CLOSED_PREFIXES, CONFINED_WORKERS, OPEN_PREFIXES};
+
+/// The key that has the request for a new ingress network, while a workstation replaces that network.
+const NEXT_INGRESS: &str = "/_rmachine/cluster/next-ingress";
 
 impl Cluster {
     /// Returns the ids of the machines that the fleet has removed.
@@ -76,6 +80,48 @@ impl Cluster {
 
     pub async fn confine_workers(&self) -> Result<()> {
         Ok(self.client().put(CONFINED_WORKERS, "").await.map(drop)?)
+    }
+
+    /// Returns whether workers can write only the [open prefixes](Self::open_prefixes), besides their reports.
+    pub async fn are_keys_closed(&self) -> Result<bool> {
+        Ok(self.client().get(CLOSED_PREFIXES).await?.is_some())
+    }
+
+    pub async fn close_keys(&self) -> Result<()> {
+        self.close_prefix("").await
+    }
+
+    /// Returns the prefixes that workers can still write once the keys are closed.
+    pub async fn open_prefixes(&self) -> Result<BTreeSet<String>> {
+        self.names_below(OPEN_PREFIXES).await
+    }
+
+    pub async fn open_prefix(&self, prefix: &str) -> Result<()> {
+        Ok(self.client().put(format!("{OPEN_PREFIXES}{prefix}"), "").await.map(drop)?)
+    }
+
+    /// Returns whether the machines give themselves the [`defaults`].
+    pub async fn has_machine_defaults(&self) -> Result<bool> {
+        Ok(self.client().get(defaults::KEY).await?.is_some())
+    }
+
+    pub async fn set_machine_defaults(&self) -> Result<()> {
+        Ok(self.client().put(defaults::KEY, "").await.map(drop)?)
+    }
+
+    /// Returns the request for an ingress network that a workstation has yet to create.
+    pub async fn next_ingress(&self) -> Result<Option<serde_json::Value>> {
+        let stored = self.client().get(NEXT_INGRESS).await?;
+        let parsed = stored.map(|pair| serde_json::from_slice(&pair.value)).transpose();
+        parsed.with_context(|| format!("the key {NEXT_INGRESS} is damaged"))
+    }
+
+    pub async fn set_next_ingress(&self, request: Option<&serde_json::Value>) -> Result<()> {
+        match request {
+            Some(request) => self.client().put(NEXT_INGRESS, request.to_string()).await?,
+            None => self.client().delete(NEXT_INGRESS).await?,
+        };
+        Ok(())
     }
 
     async fn names_below(&self, prefix: &'static str) -> Result<BTreeSet<String>> {

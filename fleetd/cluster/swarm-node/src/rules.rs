@@ -18,6 +18,8 @@ pub const RULES: &str = include_str!("../../../../machine/machine-core/src/store
 pub const CONFINED_WORKERS: &str = "/_rmachine/cluster/confined-workers";
 /// The key prefix under which closed prefixes are listed. kvd denies workers and readers access to each listed prefix.
 pub const CLOSED_PREFIXES: &str = "/_rmachine/closed/";
+/// The key prefix under which the prefixes are listed that workers can write once all other keys are closed.
+pub(crate) const OPEN_PREFIXES: &str = "/_rmachine/open/";
 /// A configuration line that only the store of an rmachine cluster has.
 pub(crate) const OF_A_CLUSTER: &str = "ETCD_TRUSTED_CA_FILE=/var/lib/fleet/tls/ca.pem";
 const RULES_VARIABLE: &str = "ETCD_CLIENT_CERT_RULES_FILE=";
@@ -29,6 +31,9 @@ const LATER_KEYS: [&str; 3] = ["/registry/*", "compact_rev_key", "/_rmachine/*"]
 /// that runs as root on any machine and reads any secret.
 const UNIT_KEYS: [&str; 3] =
     ["/_coreos.com/fleet/unit/*", "/_coreos.com/fleet/global/*", "/_coreos.com/fleet/previous/*"];
+/// The pattern of the keys of rolling updates, which hold units too. Readers are denied these keys and [`UNIT_KEYS`],
+/// because a unit's variables may be passwords.
+const ROLLOUT_KEYS: &str = "/_coreos.com/fleet/update/rollout/*";
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Default, Serialize, Deserialize)]
@@ -72,7 +77,7 @@ pub fn upgrade(etc: &Path) -> Result<()> {
     };
     let text = text_input::read(Path::new(file)).with_context(|| format!("could not read {file}"))?;
     let has_swarm_rules = text.contains(SWARM_KEYS);
-    if has_swarm_rules && LATER_KEYS.iter().all(|key| text.contains(key)) {
+    if has_swarm_rules && LATER_KEYS.iter().chain(&[ROLLOUT_KEYS]).all(|key| text.contains(key)) {
         return Ok(());
     }
     let mut rules: Vec<Rule> =
@@ -87,6 +92,10 @@ pub fn upgrade(etc: &Path) -> Result<()> {
                 let later = || Keys { closed: LATER_KEYS.map(str::to_owned).into(), open: Vec::new() };
                 rule.read.add(later());
                 rule.write.add(later());
+                if rule.organizational_unit == fleet_join::READ_ONLY {
+                    let closed = UNIT_KEYS.into_iter().chain([ROLLOUT_KEYS]).map(str::to_owned).collect();
+                    rule.read.add(Keys { closed, open: Vec::new() });
+                }
             }
             Some(rule) => {
                 rule.read.add(new.read);
@@ -166,10 +175,9 @@ mod tests {
                 r#"[{{"organizational_unit":"swarm-worker","write":{{"closed":["/mine/*"],"open":["{open}"]}}}}]"#
             );
             let new = upgrade_with("kv-client-cert-rules.json", &old);
-            assert!(
-                new.contains("/mine/*") && new.contains(SWARM_KEYS) && !new.contains(UNIT_KEYS[0]),
-                "{new}"
-            );
+            assert!(new.contains("/mine/*") && new.contains(SWARM_KEYS), "{new}");
+            let rules: Vec<Rule> = serde_json::from_str(&new).unwrap();
+            assert!(!rules[0].write.open.contains(&UNIT_KEYS[0].to_owned()), "{new}");
             assert_eq!(read("fleet.env").trim(), settings);
         }
         std::fs::remove_file(etc.path().join("fleet.env")).unwrap();
@@ -180,5 +188,16 @@ mod tests {
             assert!(LATER_KEYS.iter().chain(&["/mine/*"]).all(|key| keys.closed.contains(&key.to_string())));
         }
         assert_eq!(read("fleet.env"), "");
+
+        let mut with_readable_units: Vec<Rule> = serde_json::from_str(RULES).unwrap();
+        let closed = with_readable_units[1].read.closed.clone();
+        with_readable_units[1]
+            .read
+            .closed
+            .retain(|key| !UNIT_KEYS.contains(&key.as_str()) && key != ROLLOUT_KEYS);
+        let old = serde_json::to_string(&with_readable_units).unwrap();
+        let new: Vec<Rule> = serde_json::from_str(&upgrade_with("kv-client-cert-rules.json", &old)).unwrap();
+        assert_eq!(new[1].read.closed, closed);
+        assert!(!new[0].read.closed.contains(&UNIT_KEYS[0].to_owned()), "workers must read their units");
     }
 }

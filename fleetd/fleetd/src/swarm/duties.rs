@@ -44,7 +44,9 @@ impl Node {
         }
         let record = self.record().await?;
         let _ = self.membership.data_key.set(record.data_key(&authority)?);
-        let encrypted = swarm_agent::encrypts_by_default(setup.data_address);
+        let is_requested = !setup.standalone && swarm_node::hosted::settings::encrypts_overlays();
+        let encrypted = swarm_agent::encrypts_by_default(setup.data_address)
+            || is_requested && swarm_agent::has_wireguard();
         self.control.configure_with(record.swarm, encrypted).await?;
         self.control.register_node(self.machine(), NodeRole::Manager, availability).await?;
         if cluster.role(self.machine()).await?.is_none() {

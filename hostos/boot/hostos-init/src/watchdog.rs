@@ -8,6 +8,7 @@ use std::fs::{self, File};
 use std::io::{self, Write as _};
 use std::os::fd::AsRawFd as _;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -27,32 +28,49 @@ const SHUTDOWN_LIMIT: Duration = Duration::from_secs(600);
 /// The device paths of the first watchdog. While an update is on trial, the first watchdog is the software watchdog.
 const FIRST_DEVICE: [&str; 2] = ["/dev/watchdog0", "/dev/watchdog"];
 
+/// How often the settings are read while the watchdog is off. A machine's cluster turns it on after the boot.
+const SETTINGS_INTERVAL: Duration = Duration::from_secs(30);
+
 static DEVICE: Mutex<Option<File>> = Mutex::new(None);
+/// Whether the machine is shutting down, so that the watchdog must not start any more.
+static IS_STOPPED: AtomicBool = AtomicBool::new(false);
 
 mod ioctl {
     nix::ioctl_readwrite!(set_timeout, b'W', 6, libc::c_int);
     nix::ioctl_read!(get_timeout, b'W', 7, libc::c_int);
 }
 
-/// Starts the watchdog in the background, if `system.conf` requests it.
+/// Starts the watchdog in the background, as soon as `system.conf` requests it.
 pub(crate) fn start(reporter: &Reporter) {
-    let config = Config::read(&Disk);
-    if config.watchdog == Watchdog::Off {
-        return;
-    }
     let warning = |error| format!("RuntimeWatchdogSec= has no effect: {error}");
     let background = reporter.clone();
-    let run = move || match arm(&config, &background) {
-        Ok(timeout) => feed(timeout),
-        Err(error) => background.warn(warning(error)),
+    let run = move || {
+        let Some(config) = wait_until_requested() else { return };
+        match arm(&config, &background) {
+            Ok(timeout) => feed(timeout),
+            Err(error) => background.warn(warning(error)),
+        }
     };
     if let Err(error) = thread::Builder::new().name("watchdog".to_owned()).spawn(run) {
         reporter.warn(warning(error));
     }
 }
 
+/// Returns the settings once they turn the watchdog on. Gives up if they do not, and the machine has no device.
+fn wait_until_requested() -> Option<Config> {
+    loop {
+        let config = Config::read(&Disk);
+        if config.watchdog != Watchdog::Off {
+            return Some(config);
+        }
+        thread::sleep(SETTINGS_INTERVAL);
+        first_in_hardware()?;
+    }
+}
+
 /// Stops the watchdog, which would otherwise interrupt the erasing of a disk, or restart a halted machine.
 pub(crate) fn stop() {
+    IS_STOPPED.store(true, Ordering::SeqCst);
     if let Some(Err(error)) = device().take().map(|mut file| file.write_all(b"V")) {
         tracing::warn!(%error, "could not stop the watchdog");
     }
@@ -80,6 +98,11 @@ fn arm(config: &Config, reporter: &Reporter) -> io::Result<Duration> {
     let path = wait_for_device(config)?;
     let named =
         |error: io::Error| io::Error::other(format!("cannot use {} as a watchdog: {error}", path.display()));
+    // The lock is held until the open device is stored, so that `stop` cannot miss it.
+    let mut device = device();
+    if IS_STOPPED.load(Ordering::SeqCst) {
+        return Err(io::Error::other("the machine is shutting down"));
+    }
     let file = File::options().write(true).open(&path).map_err(named)?;
     let mut seconds = 0;
     // SAFETY: the argument is one integer that outlives the call.
@@ -94,7 +117,7 @@ fn arm(config: &Config, reporter: &Reporter) -> io::Result<Duration> {
             }
         }
     }
-    *device() = Some(file);
+    *device = Some(file);
     progress(&format!("watchdog: {}, {seconds} s", path.display()));
     Ok(Duration::from_secs(seconds.unsigned_abs().max(1).into()))
 }

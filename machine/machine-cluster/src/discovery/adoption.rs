@@ -174,7 +174,7 @@ fn save(
     }
     eprintln!("note: adopted cluster `{name}`, fingerprint {}", swarm_node::fingerprint(&pair.cert));
     joined::refresh_cluster(context, name, MEMBERS_TIMEOUT);
-    crate::hardening::confine_workers(context, name);
+    crate::hardening::apply_defaults(context, name);
     joined::pin_managers(context, name);
     Ok(())
 }

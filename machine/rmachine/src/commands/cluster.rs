@@ -7,6 +7,7 @@ mod backups;
 mod bucket;
 mod bundle;
 mod cert;
+pub(super) mod harden;
 mod leave;
 mod login;
 mod port;
@@ -88,8 +89,8 @@ enum Action {
     Restore(restore::Restore),
     /// Replace all keys of a cluster, for example after a workstation is stolen
     Rotate(Rotate),
-    /// Block workers' access to managers and application keys in an older cluster
-    Harden(Name),
+    /// Show and apply the safe settings that a cluster lacks
+    Harden(harden::Harden),
     /// Collect versions, status and logs for a bug report, without secrets
     SupportBundle(bundle::Bundle),
     /// Remove an empty cluster, or use --destroy to remove its machines too
@@ -244,9 +245,7 @@ pub(crate) fn run(context: &Context, args: &ClusterArgs) -> Result<ExitCode, Fai
             machine_cluster::rotation::rotate_with(context, &args.name, args.planned.consent(), limit)?;
             Ok(ExitCode::SUCCESS)
         }
-        Action::Harden(args) => {
-            machine_cluster::hardening::harden(context, &args.name).map(|()| ExitCode::SUCCESS)
-        }
+        Action::Harden(args) => harden::run(context, args),
         Action::SupportBundle(args) => bundle::run(context, args),
         Action::Rm(args) => rm::run(context, args),
     }

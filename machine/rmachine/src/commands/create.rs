@@ -100,6 +100,7 @@ pub(crate) fn run(context: &Context, args: &Create) -> Result<ExitCode, Failure>
 
     let is_new_cluster = membership::is_new(context, args)?;
     let has_firewall = prepared.iter().any(|it| it.machine.driver.cluster_network().is_some());
+    let lacks_firewall = prepared.iter().any(|it| it.machine.driver.can_add_cluster_firewall());
     let has_addresses = prepared.iter().any(|it| Network::of_machine(&it.machine).assigns_addresses());
     let plan = if has_addresses { membership::plan(context, args, &names)? } else { None };
     let cluster = match &plan {
@@ -110,15 +111,17 @@ pub(crate) fn run(context: &Context, args: &Create) -> Result<ExitCode, Failure>
 
     let Some(cluster) = cluster else { return Ok(ExitCode::SUCCESS) };
     member::wait_for_fleet(context, &cluster, &names)?;
-    // In a routed cluster, the first machine already confined the workers when it joined.
+    // In a routed cluster, the first machine already applied the defaults when it joined.
     if is_new_cluster && plan.is_some() {
-        machine_cluster::hardening::confine_workers(context, &cluster);
+        machine_cluster::hardening::apply_defaults(context, &cluster);
     }
     if has_firewall {
         machine_cluster::ports::warn_of_outsiders(context, &cluster);
         eprintln!(
             "hint: the cluster's firewall closes published ports until you open them: `rmachine cluster port add {cluster} 80`"
         );
+    } else if lacks_firewall {
+        eprintln!("hint: these machines have no firewall until `rmachine cluster harden {cluster}`");
     }
     drop(locks);
     // `apply` does this itself, once the new machines have their labels.

@@ -5,6 +5,7 @@
 //! allow a role change, a CA rotation or autolock only if that report exists. The host's keys remain PEM files, because
 //! kvd and `etcdctl` read them. With autolock, the files are links into `/run`.
 
+pub mod defaults;
 pub mod keys;
 pub mod own_address;
 pub mod services;

@@ -22,6 +22,17 @@ pub fn are_rmachines() -> bool {
     has(ENVIRONMENT, "ETCDCTL_CACERT=/var/lib/fleet/tls/ca.pem")
 }
 
+/// The file and the variable that make a new cluster encrypt its overlay networks. Earlier releases ignore the variable,
+/// but would warn of a key in fleet's own file.
+pub(crate) const ENCRYPT_OVERLAYS: (&str, &str) = ("/etc/fleet.env", "FLEET_ENCRYPT_OVERLAYS");
+
+/// Returns whether a cluster that this machine founds is to encrypt its overlay networks, whatever its addresses are.
+#[must_use]
+pub fn encrypts_overlays() -> bool {
+    let (file, variable) = ENCRYPT_OVERLAYS;
+    value(file, variable).is_some_and(|value| value == "true")
+}
+
 /// Writes the store's addresses to the settings, for `etcdctl` and for the next start of fleetd.
 pub fn set_endpoints(stores: &[SocketAddr]) -> Result<()> {
     let urls: Vec<String> = stores.iter().copied().map(url).collect();

@@ -48,6 +48,9 @@ pub struct Request {
     pub heartbeat_ms: u32,
     /// Whether the machine often waits seconds for a CPU, and needs longer timeouts.
     pub is_slow: bool,
+    /// Whether the cluster that this machine founds encrypts its overlay networks, even between private addresses.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub encrypts_overlays: bool,
     /// The machine's signing request and key, which are stored before the invitation is used.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     key: Option<[String; 2]>,
@@ -103,6 +106,7 @@ impl Request {
             metadata: Vec::new(),
             heartbeat_ms: settings::HEARTBEAT_MS,
             is_slow: false,
+            encrypts_overlays: false,
             key: None,
             is_learner: false,
         }
@@ -148,6 +152,10 @@ impl Request {
             files.push((settings::STORE_FILE, self.store_settings()));
         }
         files.push((settings::FLEET_FILE, fleet));
+        if self.encrypts_overlays {
+            let (file, variable) = hosted::settings::ENCRYPT_OVERLAYS;
+            files.push((file, vec![format!("{variable}=true")]));
+        }
         files
     }
 

@@ -2,7 +2,7 @@
 //! `TABLE`. Every other key gets the backup's value.
 
 use crate::cluster::{MANAGERS, MEMBERS as CLAIMS, RECORD, REPORTS, ROLES, ROOTS};
-use crate::rules::{CLOSED_PREFIXES, CONFINED_WORKERS};
+use crate::rules::{CLOSED_PREFIXES, CONFINED_WORKERS, OPEN_PREFIXES};
 
 /// The key of the store's [`Origin`](super::Origin).
 pub const ORIGIN: &str = "/_rmachine/cluster/origin";
@@ -79,6 +79,8 @@ pub(super) const TABLE: &[(&str, Rule)] = &[
     // Written by workstations.
     (CONFINED_WORKERS, Rule::Both),
     (CLOSED_PREFIXES, Rule::Both),
+    (OPEN_PREFIXES, Rule::Both),
+    (crate::hosted::defaults::KEY, Rule::Both),
     (SSH_ACCOUNTS, Rule::Both),
     (MACHINE_LIST, Rule::Present),
     (MACHINE_OPTIONS, Rule::Present),

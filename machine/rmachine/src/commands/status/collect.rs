@@ -21,6 +21,7 @@ use serde_json::Value;
 use time::OffsetDateTime;
 
 use super::report::{MachineReport, Report};
+use crate::commands::cluster::harden::facts;
 use crate::commands::upgrade::status::Updates;
 use crate::kernel_age::Kernel;
 
@@ -57,6 +58,7 @@ fn with_known_machines(context: &Context, name: &MachineName) -> Result<Report, 
     // Ignore errors: older managers have no floating addresses, and managers that do not answer are reported anyway.
     let addresses = addresses::list(&kv, |machine| reports.answered.contains(machine)).unwrap_or_default();
     let backups = backups::reports(&kv, |machine| reports.answered.contains(machine));
+    let older = hardening::older_machines(&kv, &reports.answered);
     // Keep only the members that know the current leader. The others would hold a request until they have a leader.
     kv.retain(|machine| statuses.get(machine).is_some_and(|status| Some(status.leader) == leader));
     let serving = kv.endpoints().next().map(|(member, _)| member);
@@ -116,6 +118,8 @@ fn with_known_machines(context: &Context, name: &MachineName) -> Result<Report, 
     unfinished.extend(fleet.updates.problem(name));
     unfinished.extend(fleet.updates.removal_problem());
     let mut kubernetes_problems = Vec::new();
+    // Errors are ignored here, because a store or an engine that does not answer is reported as a problem.
+    let safety = serving.and_then(|member| facts::gather(context, name, member, older).ok().flatten());
     Ok(Report {
         quorum_advice: needs_advice.then(|| moved::advice(context, &quorum)),
         leader,
@@ -142,10 +146,13 @@ fn with_known_machines(context: &Context, name: &MachineName) -> Result<Report, 
         ),
         kubernetes_problems,
         lock: fleet.lock,
-        warnings: match serving {
-            Some(member) if has_workers => hardening::warnings(context, name, member),
+        warnings: match &safety {
+            Some(safety) if has_workers => {
+                safety.openings.iter().map(|it| hardening::warning(name, it)).collect()
+            }
             _ => Vec::new(),
         },
+        safety,
         quorum,
         members,
     })

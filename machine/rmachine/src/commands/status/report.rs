@@ -9,6 +9,7 @@ use machine_core::quorum::Quorum;
 use machine_types::{MachineName, State};
 use serde_json::Value;
 
+use crate::commands::cluster::harden::facts::Facts;
 use crate::kernel_age::Kernel;
 
 /// What a workstation has found out about a cluster.
@@ -52,6 +53,8 @@ pub(super) struct Report {
     pub(super) lock: Option<Value>,
     /// Findings that do not make the cluster unhealthy.
     pub(super) warnings: Vec<String>,
+    /// The settings that `cluster harden` may change. Only administrators can see them.
+    pub(super) safety: Option<Facts>,
 }
 
 /// What a workstation has found out about one machine.

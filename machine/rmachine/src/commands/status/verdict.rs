@@ -11,6 +11,7 @@ use serde_json::{Value, json};
 use swarm_api::volumes::Volume;
 
 use super::report::{MachineReport, Report};
+use crate::commands::cluster::harden;
 
 /// The seconds by which two machines' clocks may differ. An emulated machine on a busy computer stays well below this.
 const CLOCK_TOLERANCE: i64 = 120;
@@ -53,8 +54,10 @@ pub(super) fn of(report: &Report) -> Value {
     if !records.volumes.is_empty() {
         seen["VolumeBackups"] = records.volumes.iter().map(|status| volume_row(&status.volume)).collect();
     }
-    if let Some(advice) = records.advice(report.quorum.cluster.as_str()) {
-        seen["Notes"] = json!([advice]);
+    let mut notes = Vec::from_iter(records.advice(report.quorum.cluster.as_str()));
+    notes.extend(report.safety.as_ref().and_then(|facts| harden::plan::note(facts, &report.quorum.cluster)));
+    if !notes.is_empty() {
+        seen["Notes"] = json!(notes);
     }
     if let Some(kubernetes) = &report.kubernetes {
         seen["Kubernetes"] = kubernetes.clone();

@@ -62,7 +62,15 @@ fn healthy() -> Report {
         kubernetes_problems: Vec::new(),
         lock: None,
         warnings: Vec::new(),
+        safety: None,
     }
+}
+
+#[test]
+fn a_cluster_that_is_not_hardened_gets_a_note_and_is_healthy() {
+    let seen = of(&Report { safety: Some(Default::default()), ..healthy() });
+    assert!(seen["Notes"][0].as_str().unwrap().contains("`rmachine cluster harden demo --dry-run`"));
+    assert_eq!(seen["Healthy"], true);
 }
 
 #[test]

@@ -89,11 +89,21 @@ fn workers_stay_in_their_role(cloud: &Cloud) {
     cloud.ok(put);
     start("w", "before", &on_manager);
     cloud.eventually(&runs("a", "before"));
-    let advice =
-        || cloud.ok("rmachine status --cluster prod 2>&1").matches("rmachine cluster harden prod").count();
+    let advice = || cloud.ok("rmachine status --cluster prod 2>&1").matches("harden prod` ends that").count();
     assert_eq!(advice(), 2);
-    cloud.ok(&format!("rmachine cluster harden prod; ! {put}"));
+    cloud.ok(&format!("rmachine cluster harden prod < /dev/null; ! {put}"));
     assert_eq!(advice(), 0);
+
+    // Units on workers write their own keys, until an administrator agrees to close them.
+    let put = |key: &str| put.replace("/apps/db/leader", key);
+    cloud.prints("rmachine cluster harden prod --dry-run", "keys: refuse all writes");
+    cloud.ok(&put("/config/a"));
+    cloud.prints("rmachine status --cluster prod", "safer settings exist (keys");
+    cloud.ok("rmachine cluster harden prod --yes --worker-prefix /services/");
+    cloud.ok(&put("/services/web"));
+    cloud.prints(&format!("! {}", put("/config/a")), "--worker-prefix");
+    cloud.prints("rmachine cluster harden prod --skip encryption", "hardened already");
+    cloud.eventually("rmachine ssh w test -e /etc/docker/limit-logs");
 }
 
 #[test]
