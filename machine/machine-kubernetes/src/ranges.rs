@@ -96,14 +96,19 @@ impl Ranges {
         settings.pod_range = pods;
         settings.service_range = choose_one("--service-range", self.services, &SERVICES, Some(pods), used)?;
         settings.check().map_err(DriverError::check)?;
-        let room = 1_usize << (24 - pods.prefix);
-        if nodes > room {
-            let message =
-                format!("the pod range {pods} is too small for {nodes} nodes, since each needs a /24");
-            return Err(DriverError::check(message).hint("name a larger `--pod-range`, such as a /16"));
-        }
-        Ok(())
+        check_room(pods, nodes)
     }
+}
+
+/// Checks that each of this number of nodes gets a /24 of the pod range.
+pub fn check_room(pods: Range, nodes: usize) -> Result<()> {
+    let room = 24_u8.checked_sub(pods.prefix).map_or(0, |bits| 1_usize << bits);
+    if nodes > room {
+        let message = format!("the pod range {pods} is too small for {nodes} nodes, since each needs a /24");
+        return Err(DriverError::check(message)
+            .hint("a larger `--pod-range`, such as a /16, can be named only before Kubernetes is installed"));
+    }
+    Ok(())
 }
 
 fn choose_one(

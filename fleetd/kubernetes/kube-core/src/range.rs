@@ -44,9 +44,15 @@ impl FromStr for Range {
         let parse = |(address, prefix): (&str, &str)| {
             Some(Self { address: address.parse().ok()?, prefix: prefix.parse().ok()? })
         };
-        let range =
-            text.split_once('/').and_then(parse).filter(|it| it.prefix <= 32 && it.contains(it.address));
-        range.ok_or_else(|| format!("`{text}` is not a valid IPv4 range such as 10.244.0.0/16"))
+        let Some(range) = text.split_once('/').and_then(parse).filter(|it| it.prefix <= 32) else {
+            return Err(format!("`{text}` is not a valid IPv4 range such as 10.244.0.0/16"));
+        };
+        if !range.contains(range.address) {
+            let address = Ipv4Addr::from_bits(range.address.to_bits() & range.mask());
+            let whole = Self { address, ..range };
+            return Err(format!("`{text}` is not a valid IPv4 range: with that length, it begins at {whole}"));
+        }
+        Ok(range)
     }
 }
 
@@ -68,4 +74,10 @@ impl From<Range> for String {
     fn from(range: Range) -> Self {
         range.to_string()
     }
+}
+
+#[test]
+fn an_address_within_a_range_is_answered_with_the_range() {
+    let error = "10.7.1.0/16".parse::<Range>().unwrap_err();
+    assert!(error.ends_with("it begins at 10.7.0.0/16"), "{error}");
 }

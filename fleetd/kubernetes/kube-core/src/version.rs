@@ -60,11 +60,15 @@ impl FromStr for Version {
 
     fn from_str(text: &str) -> Result<Self, String> {
         let number = |digits: &str| digits.parse().ok().filter(|number: &u16| number.to_string() == digits);
-        let parts =
-            text.strip_prefix('v').unwrap_or(text).strip_prefix("1.").and_then(|it| it.split_once('.'));
-        parts
-            .and_then(|(minor, patch)| Some(Self { minor: number(minor)?, patch: number(patch)? }))
-            .ok_or_else(|| format!("`{text}` is not a valid Kubernetes version such as {}", Self::DEFAULT))
+        let rest = text.strip_prefix('v').unwrap_or(text).strip_prefix("1.").unwrap_or_default();
+        let (minor, patch) = rest.split_once('.').unwrap_or((rest, ""));
+        match (number(minor), number(patch)) {
+            (Some(minor), Some(patch)) => Ok(Self { minor, patch }),
+            (minor, _) => {
+                let example = minor.and_then(pinned_release).unwrap_or(Self::DEFAULT);
+                Err(format!("`{text}` is not a valid Kubernetes version such as {example}"))
+            }
+        }
     }
 }
 
@@ -102,6 +106,7 @@ mod tests {
         for text in ["", "1.34", "2.0.0", "v1.34.3-rc.1", "1.+34.3", "1.034.3", "1.34.3/.."] {
             assert!(text.parse::<Version>().is_err(), "{text}");
         }
+        assert!("1.34".parse::<Version>().unwrap_err().ends_with("such as v1.34.3"));
     }
 
     #[test]

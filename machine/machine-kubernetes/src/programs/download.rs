@@ -53,7 +53,7 @@ pub(super) fn cached(
     let server = mirror.unwrap_or(SERVER).trim_end_matches('/');
     let url = format!("{server}/release/{version}/kubernetes-server-linux-{arch}.tar.gz");
     block_on(cancel, async {
-        fetch(&url, version, &archive).await.map_err(|error| explain(error, version))
+        fetch(&url, version, &archive).await.map_err(|error| explain(error, version, mirror))
     })?;
     let unpacked = check_pinned(&archive, &url, version, arch).and_then(|()| unpack(&archive, &part));
     // Neither the archive nor a partly unpacked directory is of use to a later attempt.
@@ -103,9 +103,13 @@ fn bar(done: u64, total: u64) -> String {
     format!("[{filled:<0$}] {1:>3} of {2} MB", BAR_WIDTH as usize, done / 1_000_000, total / 1_000_000)
 }
 
-fn explain(error: ReleaseError, version: Version) -> DriverError {
+fn explain(error: ReleaseError, version: Version, mirror: Option<&str>) -> DriverError {
     let (message, hint) = match &error {
         ReleaseError::Damaged(url) => return wrong_hash(url, "its server publishes"),
+        ReleaseError::Refused { status: 404, .. } if mirror.is_some() => (
+            format!("the mirror has no Kubernetes {version}"),
+            format!("check RMACHINE_KUBERNETES_MIRROR, which must have the paths of {SERVER}, and the version"),
+        ),
         ReleaseError::Refused { status: 404, .. } => (
             format!("there is no Kubernetes {version} to download"),
             format!("choose a released version, such as {}", Version::DEFAULT),

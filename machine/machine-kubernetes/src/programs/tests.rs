@@ -122,7 +122,7 @@ fn a_download_is_checked_and_happens_once() {
     let get = |patch| {
         request.programs(Version { minor: 34, patch }, Some(Arch::NATIVE), &store, &Cancel::default())
     };
-    assert_eq!(refusal(get(9)), "there is no Kubernetes v1.34.9 to download");
+    assert_eq!(refusal(get(9)), "the mirror has no Kubernetes v1.34.9");
     assert!(refusal(get(2)).ends_with("does not have the hash that its server publishes"));
     assert!(refusal(get(3)).ends_with("does not have the hash that Kubernetes' release notes name"));
     assert_eq!(fs::read_dir(store.cache().join("kubernetes")).unwrap().count(), 0);

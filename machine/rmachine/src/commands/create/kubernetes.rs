@@ -13,6 +13,7 @@ use machine_control::failure::{self, Failure};
 use machine_control::machine::locked;
 use machine_core::resources::Change;
 use machine_driver::{DriverKind, Scope, Sizing};
+use machine_kubernetes::ranges::check_room;
 use machine_kubernetes::setup::DEFAULT_MEMORY;
 use machine_types::MachineName;
 use machine_workstation::socket;
@@ -119,8 +120,11 @@ pub(super) fn check(
     // The architecture of an existing host is known only after logging in to it.
     let known = prepared.iter().filter(|it| it.machine.kind.info().scope == Scope::Machine);
     let mut arches: BTreeSet<Arch> = known.map(|it| it.machine.driver.arch()).collect();
+    let members = cluster::find(context, &name)?.map(|stored| stored.members).unwrap_or_default();
+    let nodes = members.len() + prepared.iter().filter(|it| !members.contains_key(&it.machine.record.name)).count();
     let Some(request) = request else {
         let Some(record) = installed(context, &name)? else { return Ok(()) };
+        check_room(record.settings.pod_range, nodes)?;
         let arches = setup::new_architectures(context, &name, &[], arches)?;
         return setup::fetch(context, &Request::default(), record.settings.version, arches)
             .map(drop)
@@ -136,6 +140,7 @@ pub(super) fn check(
         ))
         .code(Failure::CHECK_FAILED));
     }
+    check_room(plan.settings.pod_range, nodes)?;
     arches.extend(&plan.survey.lacking);
     if arches.is_empty() && !plan.survey.is_installed {
         request.software.programs(plan.settings.version, None, &context.store, context.cancel())?;

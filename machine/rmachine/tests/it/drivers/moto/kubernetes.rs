@@ -60,7 +60,10 @@ fn machines_beyond_the_number_of_managers_become_workers() {
     let Some(cloud) = Cloud::start() else { return };
     add_tools(&cloud);
     let create = format!("rmachine create -d amazonec2 --amazonec2-ami {} --cluster k", cloud.image());
-    cloud.ok(&format!("{create} --kubernetes --kubernetes-dir ../kubernetes --managers 1 a b"));
+    let first = format!("{create} --kubernetes --kubernetes-dir ../kubernetes --managers 1 a b");
+    cloud.prints(&format!("! {first} --pod-range 10.7.0.0/24"), "too small for 2 nodes");
+    assert_eq!(cloud.ok("rmachine ls -q"), "");
+    cloud.ok(&first);
     cloud.ok(&format!("{create} --managers 0 c"));
     assert_eq!(cloud.ok("kubectl get nodes -o name | xargs"), "node/a node/b node/c");
     cloud.eventually(
