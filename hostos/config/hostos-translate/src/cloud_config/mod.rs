@@ -49,7 +49,7 @@ pub(crate) fn translate(mut root: Node) -> Result<Output> {
     if let Some(zone) = root.get("timezone") {
         let name = zone.text()?;
         // Only a warning, because this computer's time zone database may be missing or older than the machine's.
-        if Zone::named(&name).is_none() && Zone::named("Europe/London").is_some() {
+        if Zone::named(name).is_none() && Zone::named("Europe/London").is_some() {
             out.warnings.push(zone.at.warning(format!(
                 "`{name}` is not a known time zone, and a machine that lacks it uses UTC; see `timedatectl list-timezones`"
             )));
