@@ -71,7 +71,15 @@ impl Snapshot {
     /// # Errors
     /// Fails if the snapshot's records are damaged.
     pub fn put(&mut self, key: String, value: String) -> io::Result<()> {
-        self.apply(op::Op::Put(PutRequest { key: key.into(), value: value.into(), ..Default::default() }))
+        self.put_bytes(key.into(), value.into())
+    }
+
+    /// Sets a key to a value that need not be text, without a lease.
+    ///
+    /// # Errors
+    /// Fails if the snapshot's records are damaged.
+    pub fn put_bytes(&mut self, key: Bytes, value: Bytes) -> io::Result<()> {
+        self.apply(op::Op::Put(PutRequest { key, value, ..Default::default() }))
     }
 
     /// Deletes a key, if it exists.

@@ -9,6 +9,7 @@ use machine_control::context::Context;
 use machine_control::failure::Failure;
 use machine_pki::Pair;
 use machine_types::MachineName;
+use swarm_node::data_keys::DataKeys;
 use swarm_node::record::Record;
 
 use crate::backups::data_key::DataKey;
@@ -83,29 +84,37 @@ impl Keyring {
 
     /// Chooses the swarm's record for a restored store. The result trusts the CAs that the cluster trusts now, and no
     /// former one, even if the backup was taken during a rotation.
-    pub(crate) fn choose(&self, backup: Option<Record>, present: Option<Record>) -> Chosen {
-        let data_key = |record: &Record| record.data_key(&self.present).ok();
-        let present = present.filter(|record| data_key(record).is_some());
+    ///
+    /// `links` are those of both stores. The present data key stays if they lead from it to the backup's.
+    pub(crate) fn choose(&self, backup: Option<Record>, present: Option<Record>, links: &[String]) -> Chosen {
+        let known = present.as_ref().and_then(|record| self.data_keys(record, links));
+        let present = known.as_ref().and(present);
         let readable = |record| Chosen { record, opens_secrets: true };
         let Some(mut backup) = backup else { return readable(present) };
+        let mut authorities = self.former.iter().chain([&self.present]);
+        let key = authorities.find_map(|ca| backup.data_key(ca).ok());
+        let Some(key) = key.or_else(|| self.data_key.as_ref()?.of(&backup)) else {
+            // The swarm knows its own former keys, even if another workstation has replaced them.
+            let opens_secrets =
+                present.as_ref().is_some_and(|it| !it.swarm.id.is_empty() && it.swarm.id == backup.swarm.id);
+            return Chosen { record: present, opens_secrets };
+        };
+        let position = known.and_then(|keys| keys.all().iter().position(|it| *it == key));
+        let is_replaced = position.is_some_and(|position| position > 0);
         let trusted = present.as_ref().map_or_else(|| vec![self.present.pair().cert.clone()], Record::roots);
-        if trusted.len() == 1 && backup.roots() == trusted {
+        if trusted.len() == 1 && backup.roots() == trusted && !is_replaced {
             return readable(Some(backup));
         }
-        // A swarm's data key never changes, even if another workstation has rotated the CA.
-        if present.as_ref().is_some_and(|it| !it.swarm.id.is_empty() && it.swarm.id == backup.swarm.id) {
-            return readable(present);
-        }
-        let mut authorities = self.former.iter().chain([&self.present]);
-        let key = self.data_key.as_ref().and_then(|saved| saved.of(&backup));
-        let Some(key) = key.or_else(|| authorities.find_map(|ca| backup.data_key(ca).ok())) else {
-            return Chosen { record: present, opens_secrets: false };
-        };
-        if present.as_ref().and_then(data_key).as_ref() == Some(&key) {
+        if position.is_some() {
             return readable(present);
         }
         backup.seal_under(&self.present, &key);
         readable(Some(backup))
+    }
+
+    /// Returns the data keys of a record, if the present CA opens it.
+    pub(crate) fn data_keys(&self, record: &Record, links: &[String]) -> Option<DataKeys> {
+        Some(DataKeys::new(&record.data_key(&self.present).ok()?, links))
     }
 }
 
@@ -196,11 +205,11 @@ mod tests {
 
         let backup = record(&old);
         for present in [None, Some(record(&new))] {
-            let resealed = keyring.choose(Some(backup.clone()), present).record.unwrap();
+            let resealed = keyring.choose(Some(backup.clone()), present, &[]).record.unwrap();
             assert!(resealed.data_key(&new).unwrap() == backup.data_key(&old).unwrap());
             assert_eq!(resealed.roots(), [new.pair().cert.clone()]);
         }
-        let chosen = keyring.choose(Some(record(&authority("other"))), None);
+        let chosen = keyring.choose(Some(record(&authority("other"))), None, &[]);
         assert!(!chosen.opens_secrets && chosen.record.is_none());
     }
 
@@ -214,13 +223,31 @@ mod tests {
         let mut rotated = rotating.clone();
         rotated.replace_root(&old, new).unwrap();
         for present in [None, Some(rotated.clone())] {
-            let chosen = keyring.choose(Some(rotating.clone()), present).record.unwrap();
+            let chosen = keyring.choose(Some(rotating.clone()), present, &[]).record.unwrap();
             assert_eq!(chosen.roots(), rotated.roots());
             assert!(chosen.data_key(new).unwrap() == rotating.data_key(&old).unwrap());
         }
         let mut rotating_again = rotated.clone();
         rotating_again.begin_rotation(new, &authority("newer")).unwrap();
-        let chosen = keyring.choose(Some(rotated), Some(rotating_again.clone())).record.unwrap();
+        let chosen = keyring.choose(Some(rotated), Some(rotating_again.clone()), &[]).record.unwrap();
         assert_eq!(chosen.roots(), rotating_again.roots());
+    }
+
+    #[test]
+    fn a_restore_takes_the_newer_of_two_data_keys() {
+        let keyring = Keyring { present: authority("new"), former: vec![authority("old")], data_key: None };
+        let new = &keyring.present;
+        let old = &keyring.former[0];
+        let mut first = record(old);
+        first.swarm.id = "swarm".into();
+        let mut second = first.clone();
+        second.replace_root(old, new).unwrap();
+        let mut third = second.clone();
+        let links = [third.replace_data_key(new).unwrap()];
+        for (backup, present) in [(&first, &third), (&second, &third), (&third, &second)] {
+            let chosen = keyring.choose(Some(backup.clone()), Some(present.clone()), &links).record.unwrap();
+            let keys = keyring.data_keys(&chosen, &links).unwrap();
+            assert!(keys.all() == [third.data_key(new).unwrap(), first.data_key(old).unwrap()]);
+        }
     }
 }

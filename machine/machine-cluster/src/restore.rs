@@ -66,9 +66,9 @@ pub fn restore_with(
 ) -> Result<ExitCode, Failure> {
     let Fetched { origin, arguments, .. } = backup;
     let record = cluster::load(context, name)?;
+    moved::follow_cluster(context, name);
     let kubernetes = kubernetes::backup::check(context, name, backup)?;
     let replaces_kubernetes = kubernetes.is_some() && kubernetes::installed(context, name)?.is_some();
-    moved::follow_cluster(context, name);
     let observation = observe(context, &record)?;
     let mut machines = Vec::new();
     let mut locks = Vec::new();

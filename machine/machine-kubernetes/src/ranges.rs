@@ -105,8 +105,9 @@ pub fn check_room(pods: Range, nodes: usize) -> Result<()> {
     let room = 24_u8.checked_sub(pods.prefix).map_or(0, |bits| 1_usize << bits);
     if nodes > room {
         let message = format!("the pod range {pods} is too small for {nodes} nodes, since each needs a /24");
-        return Err(DriverError::check(message)
-            .hint("a larger `--pod-range`, such as a /16, can be named only before Kubernetes is installed"));
+        return Err(DriverError::check(message).hint(
+            "a larger `--pod-range`, such as a /16, can be named only before Kubernetes is installed",
+        ));
     }
     Ok(())
 }

@@ -25,8 +25,13 @@ impl Key {
 
     /// Derives a key from the CA's private key. All holders of that private key get the same result.
     pub(crate) fn of(authority: &Authority) -> Self {
+        Self::of_text(authority.pair().key.trim())
+    }
+
+    /// Derives a key from the text of another secret key.
+    pub(crate) fn of_text(secret: &str) -> Self {
         let salt = hmac::Key::new(hmac::HMAC_SHA256, b"swarm data key");
-        let tag = hmac::sign(&salt, authority.pair().key.trim().as_bytes());
+        let tag = hmac::sign(&salt, secret.as_bytes());
         Self { bytes: tag.as_ref().try_into().expect("SHA-256 has 32 bytes") }
     }
 

@@ -9,6 +9,7 @@
 pub mod address;
 mod administration;
 pub mod cluster;
+pub mod data_keys;
 pub mod dial;
 pub mod hosted;
 pub mod joining;

@@ -167,6 +167,21 @@ impl Record {
         self.swarm.root_rotation_in_progress = false;
     }
 
+    /// Replaces the data key, and returns the [link](crate::data_keys) to the former one.
+    ///
+    /// # Errors
+    /// Fails if `own` is not the only root. The holder of an outgoing root must not get the new key.
+    pub fn replace_data_key(&mut self, own: &Authority) -> Result<String> {
+        if self.roots.len() > 1 {
+            bail!("a root rotation is in progress");
+        }
+        let old = self.data_key(own)?;
+        let new = Key::random();
+        self.unlock_key = self.unlock_key(&old)?.map(|key| new.seal_text(UNLOCK_KEY, &key.text()));
+        self.roots = vec![Root::new(own, &new, false)];
+        Ok(crate::data_keys::link(&new.text(), &old.text()))
+    }
+
     /// Advances the root rotation by one step if the reports of all nodes allow it. Returns whether the rotation
     /// advanced.
     pub fn advance_rotation(&mut self, reports: &[TrustReport]) -> bool {
@@ -220,5 +235,22 @@ mod tests {
         assert!(record.advance_rotation(&[report([&new, &old], &new)]));
         assert!(record.data_key(&new).unwrap() == data_key && record.data_key(&old).is_err());
         assert!(!record.swarm.root_rotation_in_progress && record.roots[0].private_key.is_none());
+    }
+
+    #[test]
+    fn a_new_data_key_keeps_the_unlock_key_and_leads_to_the_former_key() {
+        let [own, next] = [(); 2].map(|()| crate::spec::authority(&Default::default()).unwrap());
+        let mut swarm = Swarm::default();
+        swarm.spec.encryption_config.auto_lock_managers = true;
+        let mut record = Record::new(swarm, &own, false);
+        let old = record.data_key(&own).unwrap();
+        let unlock_key = record.unlock_key(&old).unwrap();
+        let link = record.replace_data_key(&own).unwrap();
+        let new = record.data_key(&own).unwrap();
+        assert!(unlock_key.is_some() && record.unlock_key(&new).unwrap() == unlock_key);
+        assert!(record.unlock_key(&old).is_err());
+        assert!(crate::data_keys::DataKeys::new(&new, &[link]).all() == [new, old]);
+        record.begin_rotation(&own, &next).unwrap();
+        assert!(record.replace_data_key(&own).is_err());
     }
 }

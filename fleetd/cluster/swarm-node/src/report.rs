@@ -27,6 +27,8 @@ pub struct MachineReport {
     pub time: i64,
     /// Whether its keys are on a disk, so that it never has to join again. Releases up to 0.5.0 do not report this.
     pub keeps_keys: bool,
+    /// Whether it notices a new [data key](crate::data_keys). Releases up to 0.5.0 read that key only when they start.
+    pub follows_data_key: bool,
 }
 
 impl MachineReport {
@@ -36,6 +38,7 @@ impl MachineReport {
             release: env!("CARGO_PKG_VERSION").to_owned(),
             time: time::OffsetDateTime::now_utc().unix_timestamp(),
             keeps_keys: survives_a_boot(&Keys::default().path("ca.pem")),
+            follows_data_key: true,
         }
     }
 

@@ -14,6 +14,7 @@ use backup_core::report::Report;
 use backup_core::schedule::Schedule;
 use backup_core::{SETTINGS_KEY, Settings};
 use backup_store::directory;
+use swarm_node::cluster::Cluster;
 use time::OffsetDateTime;
 use tokio::sync::Notify;
 
@@ -25,6 +26,9 @@ const FIRST_POLL_INTERVAL: Duration = Duration::from_secs(3);
 /// The delay before a new manager's first backup. A new manager has more urgent work, and a new cluster has nothing to
 /// save yet. Restarting fleetd does not reset the delay.
 const WARM_UP: Duration = Duration::from_mins(10);
+/// How long a rotation of the CA postpones the backups on disk. A rotation that waits for a lost machine must not end
+/// them.
+const ROTATION_WAIT: Duration = Duration::from_hours(1);
 
 /// The state that the backup task shares with the API.
 pub(crate) struct Backups {
@@ -85,6 +89,13 @@ pub(crate) async fn keep(api: Api) {
     }
 }
 
+/// Returns whether a rotation of the CA has recently begun. A snapshot would give the new CA to a holder of the old one.
+async fn is_changing_ca(api: &Api) -> bool {
+    let Ok(Some(record)) = Cluster(api.registry.client().clone()).record().await else { return false };
+    let age = now() - record.swarm.updated_at.0 / swarm_api::SECOND;
+    record.swarm.root_rotation_in_progress && age.unsigned_abs() < ROTATION_WAIT.as_secs()
+}
+
 /// Deletes the backups of a machine that is not a manager any more.
 pub(crate) fn erase() {
     if let Err(error) = directory::erase() {
@@ -143,7 +154,7 @@ impl Backups {
         let is_due = self.state().disk.poll(every, now(), self.uptime());
         match read {
             Ok(settings) => {
-                if is_due || is_requested {
+                if is_requested || is_due && !is_changing_ca(api).await {
                     self.finish(directory::add(api.registry.client(), now(), settings.keep).await);
                 }
                 self.upload_if_due(api, &settings, is_requested).await;

@@ -43,7 +43,7 @@ impl Node {
             cluster.save(&Record::new(swarm, &authority, setup.standalone)).await?;
         }
         let record = self.record().await?;
-        let _ = self.membership.data_key.set(record.data_key(&authority)?);
+        self.membership.read_data_keys().await?;
         let is_requested = !setup.standalone && swarm_node::hosted::settings::encrypts_overlays();
         let encrypted = swarm_agent::encrypts_by_default(setup.data_address)
             || is_requested && swarm_agent::has_wireguard();
@@ -64,7 +64,8 @@ impl Node {
     }
 
     pub(super) async fn read_unlock_key(&self) -> Result<Option<Key>> {
-        self.record().await?.unlock_key(self.membership.data_key()?)
+        let record = self.record().await?;
+        record.unlock_key(&self.membership.data_key(&record)?)
     }
 
     /// Repeats the manager's duties until it is cancelled.
@@ -219,6 +220,12 @@ impl Node {
             }
         }
         if record.advance_rotation(&reports) && cluster.save(&record).await? {
+            // The earlier records have the new CA's key, sealed under a key that the old CA opens.
+            if !record.swarm.root_rotation_in_progress
+                && let Err(error) = cluster.drop_history().await
+            {
+                tracing::warn!(error = %format!("{error:#}"), "the history of the rotation stays in the store");
+            }
             self.control.configure(record.swarm.clone()).await?;
             self.join_tokens(&record, &[]).await?;
         }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::sync::{Arc, OnceLock, Weak};
+use std::sync::{Arc, Weak};
 
 use anyhow::{Context as _, bail};
 use cluster_core::roles;
@@ -12,6 +12,8 @@ use swarm_api::{ApiError, ManagerStatus, NodeRole, Reachability};
 use swarm_control::{BoxFuture, Host};
 use swarm_node::Key;
 use swarm_node::cluster::Cluster;
+use swarm_node::data_keys::DataKeys;
+use swarm_node::record::Record;
 use tokio::sync::watch;
 
 use super::error::classify;
@@ -29,19 +31,20 @@ pub(super) struct Membership {
     pub(super) cluster: Cluster,
     /// The managers as last read, which stay available while the store does not answer.
     pub(super) managers: watch::Sender<BTreeMap<String, SocketAddr>>,
-    pub(super) data_key: OnceLock<Key>,
+    /// The data keys as last read.
+    data_keys: watch::Sender<Option<DataKeys>>,
     this: Weak<Self>,
 }
 
 impl Membership {
     pub(super) fn new(setup: Setup, api: Api, client: kv_client::Client) -> Arc<Self> {
-        let (managers, data_key) = Default::default();
+        let (managers, data_keys) = Default::default();
         Arc::new_cyclic(|this| Self {
             setup,
             api,
             cluster: Cluster(client),
             managers,
-            data_key,
+            data_keys,
             this: this.clone(),
         })
     }
@@ -52,8 +55,24 @@ impl Membership {
         Ok(managers)
     }
 
-    pub(super) fn data_key(&self) -> Result<&Key> {
-        self.data_key.get().context("this manager is still being prepared")
+    pub(super) async fn read_data_keys(&self) -> Result<DataKeys> {
+        let own = self.api.signer().into_authority().context("this node does not hold the CA's key")?;
+        let keys = self.cluster.data_keys(&own).await?;
+        self.data_keys.send_replace(Some(keys.clone()));
+        Ok(keys)
+    }
+
+    /// Returns the data key of `record`. In the middle of a restore, this manager's CA may not open the record, and the
+    /// last known key stands in.
+    pub(super) fn data_key(&self, record: &Record) -> Result<Key> {
+        match self.api.signer().authority().and_then(|own| record.data_key(own).ok()) {
+            Some(key) => Ok(key),
+            None => Ok(self.known_keys()?.present().clone()),
+        }
+    }
+
+    fn known_keys(&self) -> Result<DataKeys> {
+        self.data_keys.borrow().clone().context("this manager is still being prepared")
     }
 
     /// Returns each manager's status. The manager that runs the scheduler is reported as the leader. A manager counts
@@ -99,11 +118,15 @@ impl Membership {
 
 impl Host for Membership {
     fn seal(&self, id: &str, plain: &[u8]) -> Result<Vec<u8>, ApiError> {
-        self.data_key().map(|key| key.seal(id, plain)).map_err(classify)
+        self.known_keys().map(|keys| keys.present().seal(id, plain)).map_err(classify)
     }
 
     fn open(&self, id: &str, sealed: &[u8]) -> Result<Vec<u8>, ApiError> {
-        self.data_key().and_then(|key| key.open(id, sealed)).map_err(classify)
+        self.known_keys().and_then(|keys| keys.open(id, sealed)).map_err(classify)
+    }
+
+    fn reload_keys(&self) -> BoxFuture<'_, Result<(), ApiError>> {
+        Box::pin(async move { self.read_data_keys().await.map(drop).map_err(classify) })
     }
 
     fn managers(&self) -> BoxFuture<'_, BTreeMap<String, ManagerStatus>> {

@@ -65,7 +65,8 @@ impl Node {
         })?;
         let mut record = self.record().await?;
         self.apply(&mut record, requested).await?;
-        record.update_unlock_key(self.membership.data_key()?, flag(request, "rotateManagerUnlockKey"));
+        let data_key = self.membership.data_key(&record)?;
+        record.update_unlock_key(&data_key, flag(request, "rotateManagerUnlockKey"));
         if version != record.swarm.version.index || !self.membership.cluster.save(&record).await? {
             bail!(ApiError::out_of_sequence());
         }

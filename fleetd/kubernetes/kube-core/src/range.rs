@@ -50,7 +50,9 @@ impl FromStr for Range {
         if !range.contains(range.address) {
             let address = Ipv4Addr::from_bits(range.address.to_bits() & range.mask());
             let whole = Self { address, ..range };
-            return Err(format!("`{text}` is not a valid IPv4 range: with that length, it begins at {whole}"));
+            return Err(format!(
+                "`{text}` is not a valid IPv4 range: with that length, it begins at {whole}"
+            ));
         }
         Ok(range)
     }

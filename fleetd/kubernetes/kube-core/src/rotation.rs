@@ -1,7 +1,9 @@
 //! Replaces the CAs and the service accounts' key in [`Stage`]s, so that any two programs accept each other throughout.
 //!
-//! The caller begins a stage when every node has completed the previous one. Each stage can be repeated. The key that
-//! encrypts Secrets is not rotated: it gives no network access, and backups need it.
+//! The caller begins a stage when every node has completed the previous one. Each stage can be repeated.
+//!
+//! The key that encrypts Secrets may change in the same stages: managers get the new key in [`Stage::Sign`], and
+//! encrypt with it from [`Stage::Finish`] on. The former keys go on decrypting, for the sake of older backups.
 
 use serde::{Deserialize, Serialize};
 
@@ -81,7 +83,10 @@ impl Cluster {
                 trusted.service_account += &next.service_account;
             }
             Stage::Renew if is_trusted => cluster.ca.clone_from(&next.ca),
-            Stage::Finish if self.ca == next.ca => cluster.trusted = None,
+            Stage::Finish if self.ca == next.ca => {
+                cluster.trusted = None;
+                cluster.writing_key = None;
+            }
             _ => return Err(format!("the stages before {stage:?} have not been run with these keys")),
         }
         cluster.settings.serial += u64::from(cluster != *self);

@@ -120,11 +120,20 @@ pub fn kubelet_config(settings: &Settings, is_manager: bool, resolv_conf: &str) 
 /// Renders `encryption.json`.
 #[must_use]
 pub fn encryption_config(secrets: &Secrets) -> String {
-    let provider = json!({ "secretbox": { "keys": [{ "name": "key1", "secret": secrets.encryption_key }] } });
+    encryption_config_of(std::slice::from_ref(&secrets.encryption_key))
+}
+
+/// Renders `encryption.json` for several keys, of which the first encrypts.
+///
+/// All keys have the one name that releases up to 0.5.0 know. The API server tries each key whose name matches.
+#[must_use]
+pub fn encryption_config_of(keys: &[String]) -> String {
+    let provider = |key| json!({ "secretbox": { "keys": [{ "name": "key1", "secret": key }] } });
+    let providers = Vec::from_iter(keys.iter().map(provider));
     let config = json!({
         "apiVersion": "apiserver.config.k8s.io/v1",
         "kind": "EncryptionConfiguration",
-        "resources": [{ "resources": ["secrets"], "providers": [provider] }],
+        "resources": [{ "resources": ["secrets"], "providers": providers }],
     });
     config.to_string()
 }

@@ -25,13 +25,19 @@ pub struct Cluster {
     /// During a rotation, the old keys and the new ones.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub trusted: Option<Trusted>,
+    /// The former keys of Secrets, each sealed under its successor.
+    #[serde(default, rename = "formerKeys", skip_serializing_if = "Vec::is_empty")]
+    pub former_keys: Vec<String>,
+    /// During a rotation that replaces the key of Secrets, the fingerprint of the old key, which still encrypts.
+    #[serde(default, rename = "writingKey", skip_serializing_if = "Option::is_none")]
+    pub writing_key: Option<String>,
 }
 
 impl Cluster {
     /// Creates a cluster from its settings and its CA certificate in PEM.
     #[must_use]
     pub fn new(settings: Settings, ca: String) -> Self {
-        Self { settings, ca, first_ca: None, trusted: None }
+        Self { settings, ca, first_ca: None, trusted: None, former_keys: Vec::new(), writing_key: None }
     }
 }
 

@@ -105,7 +105,10 @@ pub(crate) fn sign(
         ("front-proxy-ca.crt", &trusted.front_proxy_ca),
         ("service-account.key", &secrets.service_account_key),
         ("service-account.pub", &trusted.service_account),
-        ("encryption.json", &service::encryption_config(secrets)),
+        (
+            "encryption.json",
+            &service::encryption_config_of(&crate::rotate::encryption_keys(cluster, secrets)),
+        ),
     ] {
         files::write(&private(name), text)?;
     }

@@ -50,7 +50,12 @@ enum Command {
     /// Stop Kubernetes on this machine and delete its pods, keys and programs
     Remove,
     #[command(hide = true)]
-    Rotate,
+    Rotate {
+        #[arg(long)]
+        encryption_key: bool,
+    },
+    #[command(hide = true)]
+    RewriteSecrets,
     #[command(hide = true)]
     WithTimerSlack { program: OsString, arguments: Vec<OsString> },
     #[command(hide = true)]
@@ -92,7 +97,8 @@ fn start(command: Command) -> anyhow::Result<()> {
         Command::Run => Box::pin(daemon::run()),
         Command::Status => Box::pin(status::print()),
         Command::Remove => Box::pin(install::remove()),
-        Command::Rotate => Box::pin(rotate::rotate()),
+        Command::Rotate { encryption_key } => Box::pin(rotate::rotate(encryption_key)),
+        Command::RewriteSecrets => Box::pin(rotate::rewrite_secrets()),
         Command::WithTimerSlack { program, arguments } => return emulation::exec(&program, &arguments),
         Command::WithContainerdLink { program, arguments } => return cadvisor::exec(&program, &arguments),
     };

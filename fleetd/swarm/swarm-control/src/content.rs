@@ -30,8 +30,12 @@ impl Control {
 
     /// Returns the content of a secret or config, or `None` if it has been removed.
     pub(crate) async fn content(&self, id: &str) -> Result<Option<Vec<u8>>> {
-        let pair = self.client.get(keys::data(id)).await.map_err(store_error)?;
-        pair.map(|pair| self.host.open(id, &pair.value)).transpose()
+        let Some(pair) = self.client.get(keys::data(id)).await.map_err(store_error)? else { return Ok(None) };
+        if let Ok(content) = self.host.open(id, &pair.value) {
+            return Ok(Some(content));
+        }
+        self.host.reload_keys().await?;
+        self.host.open(id, &pair.value).map(Some)
     }
 
     async fn required_content(&self, id: &str) -> Result<Vec<u8>> {

@@ -44,6 +44,10 @@ pub trait Host: Send + Sync {
     fn seal(&self, id: &str, plain: &[u8]) -> Result<Vec<u8>>;
     /// Decrypts what any manager of this swarm sealed.
     fn open(&self, id: &str, sealed: &[u8]) -> Result<Vec<u8>>;
+    /// Reads the keys for [`Host::seal`] and [`Host::open`] again, since a rotation may have replaced them.
+    fn reload_keys(&self) -> BoxFuture<'_, Result<()>> {
+        Box::pin(std::future::ready(Ok(())))
+    }
     /// The members of the store. Called for every request about nodes.
     fn managers(&self) -> BoxFuture<'_, BTreeMap<String, ManagerStatus>>;
     /// Called before a promotion or demotion. Returning an error prevents the change.

@@ -11,8 +11,9 @@ use machine_control::failure::{self, Failure};
 use machine_core::files;
 use machine_kubernetes::Installation;
 use machine_types::MachineName;
+use swarm_node::data_keys::follow_links;
 
-use super::{directory, installed, update};
+use super::{borrowed, directory, installed, update};
 use crate::backups::source::Fetched;
 use crate::cluster;
 use crate::daemons::run_as_root;
@@ -31,7 +32,7 @@ fn beside(backup: &Path) -> PathBuf {
 }
 
 pub fn save(context: &Context, name: &MachineName, backup: &Path) -> Result<(), Failure> {
-    let _keys = super::borrowed::keys(context, name);
+    let _keys = borrowed::keys(context, name);
     if write(context, name, backup)? {
         eprintln!("saved the keys of its Kubernetes to {}; keep that file secret", beside(backup).display());
     }
@@ -91,13 +92,15 @@ pub(crate) fn check(
         Failure::because(format!("Kubernetes' keys of {} are damaged", backup.origin), &error)
     })?;
     let Some(record) = installed(context, name)? else { return Ok(Some(saved)) };
-    // The encryption key identifies the installation, because a rotation replaces all its other keys.
-    if directory(context, name).installation(&record.settings)?.secrets.encryption_key
-        == saved.secrets.encryption_key
-    {
+    // The encryption key identifies the installation, because it leads to the keys that rotations have replaced.
+    let own = directory(context, name).installation(&record.settings)?.secrets.encryption_key;
+    let key = &saved.secrets.encryption_key;
+    if own == *key {
         return Ok(None);
     }
-    Ok(Some(saved))
+    let links = cluster::machines(context, name)?.iter().find_map(borrowed::former_keys).unwrap_or_default();
+    let is_same = follow_links(&own, &links).contains(key) || follow_links(key, &links).contains(&own);
+    Ok((!is_same).then_some(saved))
 }
 
 /// Removes the cluster's current Kubernetes, if it has one, before a restore. Its keys are first saved beside `copy`,

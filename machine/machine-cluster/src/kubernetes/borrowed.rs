@@ -134,6 +134,14 @@ pub(super) fn settings(machine: &Machine) -> Option<Settings> {
     settings_through(&ssh::shell(machine).ok()?)
 }
 
+/// Reads a manager's former keys of Secrets, each sealed under its successor. Returns `None` if it does not answer as a
+/// manager of Kubernetes.
+pub(super) fn former_keys(machine: &Machine) -> Option<Vec<String>> {
+    let shell = ssh::shell(machine).ok()?;
+    shell.root(&format!("test -e {SECRETS}")).ok()?;
+    Some(serde_json::from_value(read_file(&shell, SETTINGS)?["formerKeys"].take()).unwrap_or_default())
+}
+
 fn settings_through(shell: &Shell) -> Option<Settings> {
     serde_json::from_value(read_file(shell, SETTINGS)?.get("settings")?.clone()).ok()
 }

@@ -76,7 +76,8 @@ impl<'a> Replacement<'a> {
         for manager in managers {
             reject_removed(context, cluster, &next, manager.name())?;
         }
-        let record = sources.keyring.choose(backup.record(), present.admissions.record());
+        let links = next.key_links();
+        let record = sources.keyring.choose(backup.record(), present.admissions.record(), &links);
         if !record.opens_secrets {
             eprintln!(
                 "warning: this storage path lacks the CA under which the backup was taken: unless these machines once had that CA, \
@@ -106,6 +107,9 @@ impl<'a> Replacement<'a> {
             }
         };
         edit(&mut snapshot).map_err(damaged)?;
+        if let Some(keys) = record.record.as_ref().and_then(|it| sources.keyring.data_keys(it, &links)) {
+            keys.reseal_snapshot(&mut snapshot).map_err(damaged)?;
+        }
         if let Some(present) = sources.present
             && !sources.kept_prefixes.is_empty()
         {

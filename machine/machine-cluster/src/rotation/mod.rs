@@ -5,9 +5,10 @@
 //! | `ssh` | login keys, the installer's key, and host keys that a workstation created |
 //! | `engines` | the CA that port 2376 trusts |
 //! | `root` | the cluster's CA, and with it the join tokens and all certificates |
-//! | `kubernetes` | its CAs and its service accounts' key |
+//! | `secrets` | the key of the swarm's secrets |
+//! | `kubernetes` | its CAs, its service accounts' key and the key of its Secrets |
 //!
-//! Each of these keys gives root access, and with it access to all other keys. A storage path with old keys even
+//! Most of these keys give root access, and with it access to all other keys. A storage path with old keys even
 //! regains access automatically. While its ssh key works, it fetches a new CA over ssh. While its certificate works, it
 //! authorises its ssh key again. The old ssh keys are therefore removed both before and after the cluster's CA changes.
 
@@ -18,6 +19,7 @@ mod hand_over;
 mod journal;
 mod kubernetes;
 mod root;
+mod secrets;
 mod ssh;
 
 use std::time::Duration;
@@ -33,8 +35,10 @@ use machine_control::progress::Printer;
 use machine_control::ssh::{regain_access, shell};
 use machine_provision::Shell;
 use machine_types::MachineName;
+use swarm_node::cluster::Cluster as Swarm;
 
 use crate::applications::{Applications, State};
+use crate::connection::{Connection, TIMEOUT};
 use crate::kv::eventually;
 use crate::roster::{self, Change, records};
 use crate::unfinished::{Command, Note};
@@ -207,7 +211,11 @@ impl Rotation<'_> {
         self.journal.once("root", || root::replace(self))?;
         self.journal.once("note-again", || self.note_in_store().map(drop))?;
         self.on_each("ssh-again", |machine| ssh::finish(self, machine, &old_keys))?;
+        let ca = root::new_authority(&self.journal)?;
+        let has_new_key = secrets::replace(self, &ca)?;
         self.journal.once("kubernetes", || kubernetes::replace(self))?;
+        let is_complete = has_new_key && !kubernetes::has_kept_key(&self.journal);
+        secrets::finish(self, &ca)?;
         Command::Rotate.set(self.context, self.cluster, None)?;
         self.journal.remove()?;
         bucket::advise(self);
@@ -216,8 +224,19 @@ impl Rotation<'_> {
             let context = format!("open ssh connections to `{}` stay until it restarts", machine.record.name);
             failure::warn(ssh::end_sessions(self, &machine).map_err(|failure| failure.within(&context)));
         }
-        self.printer.step("all its keys are replaced");
+        self.printer.step(if is_complete {
+            "all its keys are replaced"
+        } else {
+            "its other keys are replaced"
+        });
         Ok(())
+    }
+
+    /// Performs work in the store, and repeats it for a while if it fails.
+    fn in_store<T>(&self, work: impl AsyncFn(Swarm) -> anyhow::Result<T>) -> Result<T, Failure> {
+        eventually(self.context, TIMEOUT * 3, || {
+            Connection::open(self.context, self.cluster, TIMEOUT)?.membership(async |store| work(store).await)
+        })
     }
 
     /// Tells the holders of the present CA's certificates that a rotation is unfinished. Returns that CA's fingerprint.

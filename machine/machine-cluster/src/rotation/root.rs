@@ -28,6 +28,13 @@ pub(super) fn fingerprints(journal: &Journal) -> impl Iterator<Item = String> {
     roots.filter_map(|root| Some(fingerprint(&fleet_join::canonical_pem(&root).ok()?)))
 }
 
+/// Returns the new CA, once [`replace`] has succeeded.
+pub(super) fn new_authority(journal: &Journal) -> Result<Authority, Failure> {
+    let lost = || Err(Failure::new("the rotation's journal lacks the new CA"));
+    let [cert, key]: [String; 2] = journal.value(NEW_ROOT, lost)?;
+    Authority::load(&cert, &key).map_err(|error| Failure::because("the cluster's new CA is unusable", &error))
+}
+
 pub(super) fn replace(rotation: &Rotation<'_>) -> Result<(), Failure> {
     let Rotation { context, cluster, journal, .. } = rotation;
     let directory = context.store.cluster(cluster);

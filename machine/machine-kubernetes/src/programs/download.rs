@@ -108,7 +108,9 @@ fn explain(error: ReleaseError, version: Version, mirror: Option<&str>) -> Drive
         ReleaseError::Damaged(url) => return wrong_hash(url, "its server publishes"),
         ReleaseError::Refused { status: 404, .. } if mirror.is_some() => (
             format!("the mirror has no Kubernetes {version}"),
-            format!("check RMACHINE_KUBERNETES_MIRROR, which must have the paths of {SERVER}, and the version"),
+            format!(
+                "check RMACHINE_KUBERNETES_MIRROR, which must have the paths of {SERVER}, and the version"
+            ),
         ),
         ReleaseError::Refused { status: 404, .. } => (
             format!("there is no Kubernetes {version} to download"),

@@ -131,6 +131,13 @@ impl Admissions {
         self.get(RECORD)
     }
 
+    /// Returns the [links](crate::data_keys) to former data keys.
+    #[must_use]
+    pub fn key_links(&self) -> Vec<String> {
+        let links = self.entries.iter().filter(|(key, _)| key.starts_with(crate::data_keys::LINKS));
+        links.map(|(_, link)| link.clone()).collect()
+    }
+
     /// Returns whether both stores are of one swarm. They are not if the cluster has got new machines since a backup.
     #[must_use]
     pub fn is_same_swarm(&self, other: &Self) -> bool {

@@ -58,6 +58,7 @@ pub(super) const TABLE: &[(&str, Rule)] = &[
     (access_core::audit::PREFIX, Rule::Both),
     (access_core::users::KEY, Rule::Backup),
     (RECORD, Rule::Backup),
+    (crate::data_keys::LINKS, Rule::Both),
     (ROOTS, Rule::Backup),
     (ROLES, Rule::Backup),
     (NODES, Rule::Backup),

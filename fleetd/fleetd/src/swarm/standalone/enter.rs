@@ -110,7 +110,8 @@ impl Daemon {
         }
         let mut record = node.record().await?;
         record.swarm.spec = spec::merge(request, record.swarm.spec.clone())?;
-        record.update_unlock_key(node.membership.data_key()?, false);
+        let data_key = node.membership.data_key(&record)?;
+        record.update_unlock_key(&data_key, false);
         // Save the record even if it is unchanged, so that clients see a new version.
         node.membership.cluster.save(&record).await?;
         running.follow_lock().await?;

@@ -35,6 +35,8 @@ pub(super) async fn create(control: &Control, call: &Call, kind: FileKind) -> Re
     let now = now();
     let (spec, content) = spec_and_content(call)?;
     let file = Secret { id: id.clone(), created_at: now, updated_at: now, spec, ..Secret::default() };
+    control.read(|state| files::check_new(state, kind, &file.spec, content.len())).await?;
+    control.host.reload_keys().await?;
     control
         .write(&mut |state| {
             files::check_new(state, kind, &file.spec, content.len())?;

@@ -121,7 +121,8 @@ pub(super) fn check(
     let known = prepared.iter().filter(|it| it.machine.kind.info().scope == Scope::Machine);
     let mut arches: BTreeSet<Arch> = known.map(|it| it.machine.driver.arch()).collect();
     let members = cluster::find(context, &name)?.map(|stored| stored.members).unwrap_or_default();
-    let nodes = members.len() + prepared.iter().filter(|it| !members.contains_key(&it.machine.record.name)).count();
+    let nodes =
+        members.len() + prepared.iter().filter(|it| !members.contains_key(&it.machine.record.name)).count();
     let Some(request) = request else {
         let Some(record) = installed(context, &name)? else { return Ok(()) };
         check_room(record.settings.pod_range, nodes)?;

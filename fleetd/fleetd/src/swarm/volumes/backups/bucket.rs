@@ -1,8 +1,9 @@
 //! A manager's access to the repositories in the bucket, and to their passwords.
 //!
-//! A password is derived from the swarm's data key and the volume's id. A restored cluster therefore has all passwords,
-//! even those of volumes that are younger than the backup of its store. Only the passwords of another cluster's backups
-//! are stored, after an administrator has decrypted them with `backup.key`.
+//! A password is derived from the volume's id and the data key that the swarm had when it created the repository. A
+//! restored cluster therefore has the passwords even of volumes that are younger than the backup of its store, unless
+//! the key was replaced in between. Only the passwords that a cluster cannot derive are stored, after an administrator
+//! has decrypted them with `backup.key`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,6 +14,7 @@ use backup_store::volumes::Objects;
 use restic_format::{Error, Repository};
 use swarm_api::volumes::Volume;
 use swarm_node::Key;
+use swarm_node::data_keys::DataKeys;
 use swarm_store::keys;
 use volume_copy::Progress;
 
@@ -27,39 +29,39 @@ const LOCKED: &str = "another cluster made the volume's backups, and this one la
 
 /// The passwords that a cluster has.
 pub(super) struct Passwords {
-    data_key: Key,
+    keys: DataKeys,
     /// The sealed passwords of another cluster's backups, by store key.
     imported: BTreeMap<Vec<u8>, Vec<u8>>,
 }
 
-impl Passwords {
-    fn derived(&self, id: &str) -> String {
-        hex::encode(self.data_key.derive(&format!("the backups of volume {id}")))
-    }
+fn derived(key: &Key, id: &str) -> String {
+    hex::encode(key.derive(&format!("the backups of volume {id}")))
+}
 
+impl Passwords {
     /// Returns the passwords that may open a volume's repository.
     pub(super) fn candidates(&self, id: &str) -> Vec<String> {
         let key = format!("{VOLUME_PASSWORDS}{id}");
         // A password that was sealed before the store of another swarm was restored is useless, but harmless.
-        let imported =
-            self.imported.get(key.as_bytes()).and_then(|sealed| self.data_key.open(&key, sealed).ok());
-        std::iter::once(self.derived(id)).chain(imported.and_then(|it| String::from_utf8(it).ok())).collect()
+        let imported = self.imported.get(key.as_bytes()).and_then(|sealed| self.keys.open(&key, sealed).ok());
+        let own = self.keys.all().iter().map(|key| derived(key, id));
+        own.chain(imported.and_then(|it| String::from_utf8(it).ok())).collect()
     }
 }
 
 impl Node {
     pub(super) async fn passwords(&self) -> Result<Passwords> {
         // This fails in the middle of a restore, while the store may still hold another cluster's settings.
-        let data_key = self.record().await?.data_key(&*self.authority()?)?;
+        let keys = self.membership.read_data_keys().await?;
         let stored = self.membership.cluster.client().get_prefix(VOLUME_PASSWORDS).await?.kvs;
         let imported = stored.into_iter().map(|pair| (pair.key.to_vec(), pair.value.to_vec())).collect();
-        Ok(Passwords { data_key, imported })
+        Ok(Passwords { keys, imported })
     }
 
     /// Stores the password of another cluster's backups, if it opens them.
     pub(super) async fn import_password(&self, bucket: &Bucket, id: &str, password: String) -> Result<()> {
         let key = format!("{VOLUME_PASSWORDS}{id}");
-        let sealed = self.passwords().await?.data_key.seal(&key, password.as_bytes());
+        let sealed = self.passwords().await?.keys.present().seal(&key, password.as_bytes());
         let opens = move |bridge: &Bridge| Ok(Repository::open(bridge, &password)?.is_some());
         anyhow::ensure!(
             directly(bucket, id, opens).await?,
@@ -94,7 +96,7 @@ impl Node {
         let password = match self.working_password(&upload.bucket, id).await? {
             Some(password) => password,
             None => {
-                let password = self.passwords().await?.derived(id);
+                let password = derived(self.passwords().await?.keys.present(), id);
                 let create = move |bridge: &Bridge| Repository::create(bridge, &password).map(|_| password);
                 directly(&upload.bucket, id, create).await?
             }

@@ -114,11 +114,19 @@ fn a_rotation_ends_old_credentials_and_keeps_pods_and_backups() {
         format!(r#"{get} --cert admin.pem; echo; {get} -H "Authorization: Bearer $(cat token)""#);
     assert_eq!(cloud.ok(&old_credentials), "200\n200");
 
+    let encryption = || {
+        let key = cloud.ok("grep encryptionKey .rmachine/clusters/k/kubernetes/secrets.json");
+        (key, cloud.ok("rmachine kvctl get /registry/secrets/default/kept | cksum"))
+    };
+    let (old_key, old_value) = encryption();
     cloud.ok("kubectl config set current-context other; rmachine cluster rotate -f k --timeout 300");
     assert_eq!(cloud.ok("kubectl config current-context"), "other");
     cloud.ok("kubectl config use-context rmachine-k");
     assert_eq!(cloud.ok(&old_credentials), "401\n401");
     assert_eq!(cloud.ok(container), before);
+    let (new_key, new_value) = encryption();
+    assert!(new_key != old_key && new_value != old_value);
+    assert_eq!(cloud.ok("kubectl get secret kept -o jsonpath={.data.a}"), "Yg==");
     let own_token = "kubectl exec idle -- cat /var/run/secrets/kubernetes.io/serviceaccount/token";
     cloud.eventually(&format!(r#"{get} -f -H "Authorization: Bearer $({own_token})""#));
 

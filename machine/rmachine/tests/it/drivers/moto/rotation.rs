@@ -45,6 +45,9 @@ fn an_interrupted_rotation_locks_a_copy_out_and_keeps_services_and_backups() {
     let process = "rmachine ssh w pgrep -x busybox";
     let pid = cloud.ok(process);
     cloud.ok("rmachine cluster backup prod prod.db; cp -a .rmachine stolen");
+    let data_key = |backup: &str| cloud.ok(&format!("grep -ao 'SWMKEY-1-[A-Za-z0-9+/]*' {backup}"));
+    let sealed = "rmachine kvctl get --prefix /_rmachine/swarm/data/ | cksum";
+    let sealed_before = cloud.ok(sealed);
     cloud.prints("! rmachine cluster rotate prod", "to go ahead");
     assert_eq!(open_ports(&cloud, "stolen", "a"), ALL_PORTS);
 
@@ -64,6 +67,11 @@ fn an_interrupted_rotation_locks_a_copy_out_and_keeps_services_and_backups() {
     assert_eq!(["a", "w"].map(|machine| open_ports(&cloud, "stolen", machine)), ["", ""]);
     assert_eq!(open_ports(&cloud, ".rmachine", "a"), ALL_PORTS);
     assert_eq!(cloud.ok(process), pid);
+    cloud.ok("rmachine cluster backup prod later.db");
+    assert_ne!(data_key("later.db"), data_key("prod.db"));
+    assert_ne!(cloud.ok(sealed), sealed_before);
+    cloud.prints("! rmachine kvctl get --rev 2 key", "compacted");
+    run_service("resealed");
 
     // Another workstation would not have the former CA.
     let output =
