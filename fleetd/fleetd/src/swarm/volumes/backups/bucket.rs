@@ -43,7 +43,10 @@ impl Passwords {
     pub(super) fn candidates(&self, id: &str) -> Vec<String> {
         let key = format!("{VOLUME_PASSWORDS}{id}");
         // A password that was sealed before the store of another swarm was restored is useless, but harmless.
-        let imported = self.imported.get(key.as_bytes()).and_then(|sealed| self.keys.open(&key, sealed).ok());
+        let imported = self
+            .imported
+            .get(key.as_bytes())
+            .and_then(|text| self.keys.open(&key, &hex::decode(text).ok()?).ok());
         let own = self.keys.all().iter().map(|key| derived(key, id));
         own.chain(imported.and_then(|it| String::from_utf8(it).ok())).collect()
     }
@@ -67,7 +70,8 @@ impl Node {
             directly(bucket, id, opens).await?,
             refusal(format!("{} has no backup of it", bucket.location))
         );
-        self.membership.cluster.client().put(key, sealed).await?;
+        // A restore carries the value over as text.
+        self.membership.cluster.client().put(key, hex::encode(sealed)).await?;
         Ok(())
     }
 
