@@ -319,6 +319,9 @@ impl Departure {
         }
         let seen = observe(context, &record)?;
         crate::former_members::disclosure(&seen.quorum, &self.machines).inspect(|text| eprintln!("{text}"));
+        if seen.quorum.silent().iter().any(|name| self.machines.contains(name)) {
+            crate::rotation::exposed::note_lost_manager(context, &self.cluster);
+        }
         let leaving = |name: &MachineName| {
             let changes = removals(&record, name, &store_name(context, &record, name), &seen.members);
             let members = changes.into_iter().filter_map(|change| match change {

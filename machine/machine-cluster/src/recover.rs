@@ -279,6 +279,9 @@ fn finish(context: &Context, name: &MachineName, note: &Note) -> Result<ExitCode
     let managers = Vec::from_iter(Kv::of(context, name)?.statuses().into_keys());
     wait_for_fleet(context, name, &managers)?;
     users::note(context, name, &format!("recover {}", note.arguments.trim_start_matches('-')));
+    if !note.machines.is_empty() {
+        crate::rotation::exposed::note_lost_manager(context, name);
+    }
     Command::Recover.set(context, name, None)?;
     roster::sync(context, name);
     kubernetes::setup::await_restored(context, name);

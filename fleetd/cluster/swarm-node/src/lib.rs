@@ -11,6 +11,7 @@ mod administration;
 pub mod cluster;
 pub mod data_keys;
 pub mod dial;
+pub mod exposed;
 pub mod hosted;
 pub mod joining;
 mod key;

@@ -11,7 +11,7 @@ use fleet_join::MemberRole;
 use swarm_api::{Availability, NodeRole};
 use swarm_node::record::Record;
 use swarm_node::spec::{DEFAULT_CERT_EXPIRY, new_swarm};
-use swarm_node::{Key, voters};
+use swarm_node::{Key, exposed, voters};
 
 use super::{Node, Result, core_role, member_role};
 
@@ -136,6 +136,12 @@ impl Node {
         }
         for (machine, steps) in roles::align(&desired, &assigned, &listed) {
             self.change_node(&machine, &steps).await?;
+            if steps.contains(&Step::Unlist)
+                && !self.membership.setup.standalone
+                && let Err(error) = cluster.note_former_manager().await
+            {
+                tracing::warn!(%machine, error = %format!("{error:#}"), "the demotion is not noted for `status`");
+            }
             if let Some(Step::Assign(role)) = steps.last() {
                 tracing::info!(%machine, role = %member_role(*role), "role changed");
             }
@@ -219,7 +225,13 @@ impl Node {
                 reports.push(known.remove(machine).unwrap_or_default());
             }
         }
-        if record.advance_rotation(&reports) && cluster.save(&record).await? {
+        if !record.advance_rotation(&reports) {
+            return Ok(());
+        }
+        if !record.swarm.root_rotation_in_progress && !record.standalone {
+            cluster.client().put(exposed::OLDER_THAN_CA, "").await?;
+        }
+        if cluster.save(&record).await? {
             // The earlier records have the new CA's key, sealed under a key that the old CA opens.
             if !record.swarm.root_rotation_in_progress
                 && let Err(error) = cluster.drop_history().await

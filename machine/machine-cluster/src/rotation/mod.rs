@@ -15,6 +15,7 @@
 pub(crate) mod authorized_keys;
 mod bucket;
 mod engines;
+pub mod exposed;
 mod hand_over;
 mod journal;
 mod kubernetes;
@@ -55,6 +56,8 @@ struct Rotation<'a> {
     printer: Printer,
     /// How long to wait for the machines to apply one step.
     limit: Duration,
+    /// The public key for which uploads are to be encrypted.
+    recipient: Option<&'a str>,
 }
 
 /// Begins a rotation, or continues the one that this storage path has begun. All machines must run.
@@ -64,15 +67,16 @@ pub fn rotate(
     answer: Answer,
     limit: Duration,
 ) -> Result<(), Failure> {
-    rotate_with(context, cluster, answer.into(), limit)
+    rotate_with(context, cluster, answer.into(), limit, None)
 }
 
-/// Rotates as [`rotate`] does, or only prints the plan.
+/// Rotates as [`rotate`] does, or only prints the plan. `recipient` is a new public key for uploaded backups.
 pub fn rotate_with(
     context: &Context,
     cluster: &MachineName,
     consent: Consent,
     limit: Duration,
+    recipient: Option<&str>,
 ) -> Result<(), Failure> {
     cluster::load(context, cluster)?;
     moved::follow_cluster(context, cluster);
@@ -85,6 +89,7 @@ pub fn rotate_with(
         journal: Journal::of(context, cluster),
         printer: Printer::new(cluster),
         limit,
+        recipient,
     };
     if rotation.journal.exists() && !is_unfinished(context, cluster) {
         eprintln!(
@@ -92,6 +97,7 @@ pub fn rotate_with(
         );
         rotation.journal.remove()?;
     }
+    bucket::check(&rotation)?;
     // The journal of release 0.5.0 does not say under which CA it was begun until it replaces that CA.
     let is_begun = !known_cas(&rotation.journal).is_empty();
     let mut plan = Plan::default();
@@ -200,7 +206,12 @@ impl Rotation<'_> {
 
     fn run(&self) -> Result<(), Failure> {
         if known_cas(&self.journal).is_empty() {
-            self.journal.value(BEGUN_UNDER, || self.note_in_store())?;
+            self.journal
+                .value(BEGUN_UNDER, || bucket::note_keys(self).and_then(|()| self.note_in_store()))?;
+        }
+        // An upload holds the CA's key, so the old recipient should get none of the new CA.
+        if root::fingerprints(&self.journal).next().is_none() {
+            bucket::replace_recipient(self)?;
         }
         let old_keys: Vec<String> = self.journal.value("old-login-keys", || ssh::held_keys(self))?;
         self.journal.once("boot-keys", || ssh::discard_boot_keys(self))?;
@@ -215,7 +226,9 @@ impl Rotation<'_> {
         let has_new_key = secrets::replace(self, &ca)?;
         self.journal.once("kubernetes", || kubernetes::replace(self))?;
         let is_complete = has_new_key && !kubernetes::has_kept_key(&self.journal);
+        bucket::replace_recipient(self)?;
         secrets::finish(self, &ca)?;
+        self.in_store(async |store| store.note_rotation(&ca.pair().cert, is_complete).await)?;
         Command::Rotate.set(self.context, self.cluster, None)?;
         self.journal.remove()?;
         bucket::advise(self);

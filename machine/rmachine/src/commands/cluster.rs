@@ -172,6 +172,9 @@ struct Rotate {
     /// Seconds to wait for the machines to complete each step
     #[arg(long, default_value_t = kubernetes::setup::STEP_TIMEOUT.as_secs(), value_name = "SECONDS")]
     timeout: u64,
+    /// New public key to encrypt uploaded backups for, from `backups keygen`
+    #[arg(long, value_name = "KEY")]
+    recipient: Option<String>,
     #[command(flatten)]
     planned: Planned,
 }
@@ -242,7 +245,14 @@ pub(crate) fn run(context: &Context, args: &ClusterArgs) -> Result<ExitCode, Fai
         Action::Restore(args) => restore::run(context, args),
         Action::Rotate(args) => {
             let limit = Duration::from_secs(args.timeout);
-            machine_cluster::rotation::rotate_with(context, &args.name, args.planned.consent(), limit)?;
+            let recipient = args.recipient.as_deref();
+            machine_cluster::rotation::rotate_with(
+                context,
+                &args.name,
+                args.planned.consent(),
+                limit,
+                recipient,
+            )?;
             Ok(ExitCode::SUCCESS)
         }
         Action::Harden(args) => harden::run(context, args),

@@ -59,6 +59,7 @@ pub(super) const TABLE: &[(&str, Rule)] = &[
     (access_core::users::KEY, Rule::Backup),
     (RECORD, Rule::Backup),
     (crate::data_keys::LINKS, Rule::Both),
+    (crate::exposed::PREFIX, Rule::Present),
     (ROOTS, Rule::Backup),
     (ROLES, Rule::Backup),
     (NODES, Rule::Backup),

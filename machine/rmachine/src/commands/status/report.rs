@@ -34,6 +34,8 @@ pub(super) struct Report {
     pub(super) is_switch_gone: bool,
     /// The operations that were begun but not finished. Each entry is a problem, and names the command that helps.
     pub(super) unfinished: Vec<String>,
+    /// The notes on keys that should be replaced.
+    pub(super) exposed_keys: Vec<String>,
     /// The applications that need a new certificate, as problems.
     pub(super) applications: Vec<String>,
     /// The notes on volumes. The flag is true if a replica is waiting for its data.

@@ -55,6 +55,7 @@ pub(super) fn of(report: &Report) -> Value {
         seen["VolumeBackups"] = records.volumes.iter().map(|status| volume_row(&status.volume)).collect();
     }
     let mut notes = Vec::from_iter(records.advice(report.quorum.cluster.as_str()));
+    notes.extend_from_slice(&report.exposed_keys);
     notes.extend(report.safety.as_ref().and_then(|facts| harden::plan::note(facts, &report.quorum.cluster)));
     if !notes.is_empty() {
         seen["Notes"] = json!(notes);

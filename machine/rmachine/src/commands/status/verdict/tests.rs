@@ -51,6 +51,7 @@ fn healthy() -> Report {
         alarms: Vec::new(),
         is_switch_gone: false,
         unfinished: Vec::new(),
+        exposed_keys: Vec::new(),
         applications: Vec::new(),
         volumes: Vec::new(),
         volume_records: Listing::default(),

@@ -86,6 +86,13 @@ fn the_bucket_and_the_key_bring_back_a_lost_cluster() {
     ));
     assert_eq!(cloud.ok("rmachine kvctl get greeting"), "");
     cloud.ok("rmachine cluster backup prod - > piped.db; test ! -e ./-; kvctl snapshot status piped.db");
+
+    cloud.eventually("rmachine status --cluster prod");
+    let recipient = cloud.ok("rmachine cluster backups keygen new.key");
+    cloud.ok(&format!("rmachine cluster rotate -f prod --timeout 300 --recipient {recipient}"));
+    cloud.prints("rmachine cluster backups set prod", &recipient);
+    cloud.eventually("rmachine status --cluster prod | grep 'access key predates the last rotation'");
+    cloud.ok("! rmachine status --cluster prod | grep -e --recipient");
 }
 
 #[test]

@@ -46,6 +46,7 @@ fn secrets_survive_a_rotation_and_the_take_over_of_the_only_manager() {
     let first_ca = cloud.ok(CA_FILES);
     cloud.ok("eval docker $(rmachine config a) swarm ca --rotate --quiet");
     cloud.eventually("rmachine status --cluster prod");
+    cloud.eventually("rmachine status --cluster prod | grep 'older than its CA'");
     let second_ca = cloud.ok(CA_FILES);
     assert_ne!(second_ca, first_ca);
 
