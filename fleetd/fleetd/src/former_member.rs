@@ -2,16 +2,18 @@
 //!
 //! Its own store cannot tell it, because two former managers are a majority of the old one. The machine therefore asks
 //! the managers that are missing there. A former manager then stops its member for good, and keeps the data. A former
-//! member also goes on learning which users are removed, so that their ssh keys do not outlive them here.
+//! member also goes on learning which users are removed, so that their ssh keys do not outlive them here. It drops
+//! the keys of all users once the cluster's list of machines no longer has it, since no administrator needs them then.
 
 use std::net::SocketAddr;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use access_core::users::Users;
 use access_core::wire::Standing;
 use anyhow::{Result, ensure};
 use http::StatusCode;
 use http_body_util::BodyExt as _;
+use serde_json::Value;
 use swarm_node::hosted::{services, stores};
 use swarm_node::joining;
 use tokio::sync::watch;
@@ -23,6 +25,9 @@ use crate::member::LeaseView;
 
 const QUERY_INTERVAL: Duration = Duration::from_secs(5);
 const QUERY_TIMEOUT: Duration = Duration::from_secs(3);
+/// How long a machine that ran during its removal keeps the users' keys. The workstation that removes it still has to
+/// log in, and removes them itself.
+const DEPARTURE_TIME: Duration = Duration::from_mins(10);
 
 /// Runs until it is cancelled. `managers` has the addresses of the store's other members, and `port` is their fleetd's.
 pub(crate) async fn notice(
@@ -32,10 +37,15 @@ pub(crate) async fn notice(
     mut lease: LeaseView,
 ) {
     let mut has_stopped_store = false;
+    let mut last_seen_as_member = None;
     loop {
+        let has_lease = lease.borrow().is_some();
         // A worker has no store of its own, so its lease proves that it is a member.
         if !services::has_store() {
             drop(lease.wait_for(Option::is_none).await);
+        }
+        if has_lease {
+            last_seen_as_member = Some(Instant::now());
         }
         let managers = managers.borrow().iter().map(|it| SocketAddr::new(it.ip(), port)).collect();
         if !joining::is_pending()
@@ -51,9 +61,22 @@ pub(crate) async fn notice(
                 has_stopped_store =
                     stopped.inspect_err(|error| tracing::warn!(%error, "it still runs")).is_ok();
             }
+            if standing.is_released
+                && last_seen_as_member.is_none_or(|time| time.elapsed() > DEPARTURE_TIME)
+                && let Err(error) = api.forget_users().await
+            {
+                tracing::warn!(error = %format!("{error:#}"), "the cluster's administrators can still log in");
+            }
         }
         tokio::time::sleep(QUERY_INTERVAL).await;
     }
+}
+
+/// Returns whether the workstations' list of machines has the machine `id` neither as a member nor as a former one.
+pub(crate) fn is_unlisted(list: &[u8], id: &str) -> bool {
+    let list: Value = serde_json::from_slice(list).unwrap_or_default();
+    let mut entries = ["machines", "former"].into_iter().filter_map(|part| list[part].as_object()).flatten();
+    list["machines"].is_object() && entries.all(|(_, entry)| entry["id"] != id)
 }
 
 /// Asks the managers that are not registered in this machine's store. Returns an answer that says it was removed.
@@ -82,4 +105,11 @@ async fn query(api: &Api, manager: SocketAddr) -> Result<Standing> {
     ensure!(status == StatusCode::OK, "it answers {status}");
     let Ok(body) = body.collect().await;
     Ok(serde_json::from_slice(&body.to_bytes())?)
+}
+
+#[test]
+fn a_machine_that_may_return_is_still_listed() {
+    let list = br#"{"machines": {"1": {"id": "a"}}, "former": {"2": {"id": "b"}}}"#;
+    assert_eq!(["a", "b", "c"].map(|id| is_unlisted(list, id)), [false, false, true]);
+    assert!(!is_unlisted(b"damaged", "c"));
 }

@@ -51,6 +51,9 @@ impl FromStr for Token {
 #[non_exhaustive]
 pub struct Standing {
     pub is_removed: bool,
+    /// Whether the machine is removed, and no administrator still has to delete it or may add it again.
+    #[serde(default)]
+    pub is_released: bool,
     /// The ids of the members of the cluster's present store.
     pub store_members: BTreeSet<u64>,
     /// The ids of the removed users.

@@ -219,6 +219,31 @@ impl Api {
         bail!("too many users are being changed at once; try again")
     }
 
+    /// Forgets the present users and removes their ssh keys, unless these are the only way to log in. The users do not
+    /// count as removed, because this machine may join again and would then spread that.
+    pub(crate) async fn forget_users(&self) -> Result<()> {
+        let Some(file) = self.access.file.clone() else { return Ok(()) };
+        let mut written = self.access.written.lock().await;
+        let mut users = self.access.users.borrow().clone();
+        if users.present.is_empty() || !ssh::has_other_login()? {
+            return Ok(());
+        }
+        users.present.clear();
+        let json = serde_json::to_vec(&users)?;
+        let write = move || {
+            ssh::revoke_all()?;
+            fleet_join::write_durably(&file, &json, 0o600)
+                .with_context(|| format!("could not write {}", file.display()))
+        };
+        tokio::task::spawn_blocking(write).await??;
+        self.access.users.send_replace(users.clone());
+        written.users = users;
+        tracing::warn!(
+            "this machine was removed from its cluster, whose administrators can no longer log in"
+        );
+        Ok(())
+    }
+
     /// Brings the copy on disk and the administrators' ssh keys up to date.
     pub(crate) async fn write_users(&self) -> Result<()> {
         let Some(file) = self.access.file.clone() else { return Ok(()) };

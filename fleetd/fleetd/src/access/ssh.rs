@@ -36,7 +36,7 @@ pub(super) fn authorize(users: &Users, roots: &[String], account: Option<&str>) 
 /// The keys stay if the machine has no others, because nobody could log in to it otherwise.
 pub(crate) fn revoke_all() -> Result<()> {
     let passwd = fs::read_to_string("/etc/passwd").context("could not read /etc/passwd")?;
-    if !passwd_file::users(&passwd).any(|account| has_other_key(Path::new(&account.home))) {
+    if !has_other_login()? {
         tracing::warn!("the administrators' ssh keys stay until they expire, because there are no others");
         return Ok(());
     }
@@ -46,6 +46,12 @@ pub(crate) fn revoke_all() -> Result<()> {
     let has_keys = |account: &Account| Path::new(&account.home).join(".ssh/authorized_keys").is_file();
     let outcomes: Vec<_> = passwd_file::users(&passwd).filter(has_keys).map(revoke).collect();
     outcomes.into_iter().collect()
+}
+
+/// Returns whether any account authorises a key that is not a cluster user's.
+pub(super) fn has_other_login() -> Result<bool> {
+    let passwd = fs::read_to_string("/etc/passwd").context("could not read /etc/passwd")?;
+    Ok(passwd_file::users(&passwd).any(|account| has_other_key(Path::new(&account.home))))
 }
 
 /// Returns whether a home directory authorises a key that is not a cluster user's.

@@ -17,6 +17,7 @@ use rcgen::{
 };
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject as _;
+use swarm_node::restore::keys::MACHINE_LIST;
 use time::OffsetDateTime;
 use tokio::task::JoinSet;
 
@@ -26,6 +27,7 @@ use super::peer::PeerRequest;
 use super::reply::{Reply, empty, json};
 use super::{Api, Role};
 use crate::access::{NAME_PREFIX, audit, kubernetes, now, stacks};
+use crate::former_member;
 
 /// The size limit for lists of audit entries and of removed users.
 const LONGEST_LIST: usize = 1 << 20;
@@ -106,6 +108,10 @@ impl Api {
         };
         let mut standing = Standing::default();
         standing.is_removed = self.registry.is_removed(id).await.map_err(unavailable)?;
+        if standing.is_removed {
+            let list = self.registry.client().get(MACHINE_LIST).await.map_err(unavailable)?;
+            standing.is_released = list.is_some_and(|list| former_member::is_unlisted(&list.value, id));
+        }
         let members = self.registry.client().members().await.map_err(unavailable)?;
         standing.store_members = members.iter().map(|member| member.id).collect();
         standing.removed_users.clone_from(&self.access.users.borrow().removed);
