@@ -220,7 +220,7 @@ fn replace(
     if let Some((_, failure)) = absent.into_iter().find(|(machine, _)| !has_no_member(machine)) {
         return Err(failure);
     }
-    let kept_prefixes = kept_prefixes(context, backup, present.as_ref())?;
+    let kept_prefixes = kept_prefixes(context, record, backup, present.as_ref())?;
     let note = other_kubernetes.map(|_| Note { arguments: backup.arguments.clone(), ..Note::default() });
     let sources = Sources {
         cluster: record,
@@ -277,6 +277,7 @@ fn replace(
 /// Returns the prefixes of applications whose keys keep their present values.
 fn kept_prefixes(
     context: &Context,
+    record: &Cluster,
     backup: &Fetched,
     present: Option<&StoreCopy>,
 ) -> Result<Vec<String>, Failure> {
@@ -292,6 +293,11 @@ fn kept_prefixes(
         (None, Some(copy)) if !prefixes.is_empty() => {
             let open = |bytes| replacement::open_snapshot(context, bytes);
             application_keys::check(&prefixes, &open(&copy.bytes)?, &open(&backup.snapshot)?)?;
+        }
+        (None, None) => {
+            let ids = record.members.iter().filter_map(|(name, it)| joined::fleet_id(context, name, it));
+            let snapshot = replacement::open_snapshot(context, &backup.snapshot)?;
+            application_keys::check_without_store(&Vec::from_iter(ids), &snapshot)?;
         }
         _ => {}
     }

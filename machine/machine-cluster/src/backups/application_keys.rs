@@ -8,6 +8,7 @@ use std::io;
 use kv_api::mvccpb::KeyValue;
 use kv_snapshot::Snapshot;
 use machine_control::failure::Failure;
+use swarm_node::restore::corrections::Admissions;
 
 /// What happens to the keys below the prefixes of `cluster cert issue`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -40,6 +41,26 @@ pub(crate) fn check(prefixes: &[String], present: &Snapshot, backup: &Snapshot) 
         endangered.join(", ")
     ))
     .hint("add `--application-keys keep`, or `--application-keys restore` to roll those keys back too"))
+}
+
+/// Fails if the backup has an election whose present state is lost, while its instances may have survived on one of the
+/// cluster's `machines`, which are given by id.
+pub(crate) fn check_without_store(machines: &[String], backup: &Snapshot) -> Result<(), Failure> {
+    let damaged = |error: io::Error| Failure::because("could not read the snapshot", &error);
+    let admissions = Admissions::of(backup).map_err(damaged)?;
+    if !machines.iter().any(|id| admissions.is_member(id)) {
+        return Ok(());
+    }
+    for prefix in admissions.application_prefixes() {
+        if backup.get_prefix(&prefix).map_err(damaged)?.iter().any(|pair| pair.lease != 0) {
+            return Err(Failure::new(format!(
+                "no manager's store can be read, and the backup's lock or election below {prefix} could make a database \
+                 promote an outdated primary"
+            ))
+            .hint("stop the instances that may lack data, and add `--application-keys restore`"));
+        }
+    }
+    Ok(())
 }
 
 fn rolls_back_election(present: &[KeyValue], backup: &[KeyValue]) -> bool {

@@ -197,6 +197,12 @@ impl Admissions {
         Vec::from_iter(BTreeSet::from_iter(self.below(keys::APPLICATIONS).filter_map(prefix)))
     }
 
+    /// Returns whether the machine `id` belongs to the cluster.
+    #[must_use]
+    pub fn is_member(&self, id: &str) -> bool {
+        (self.has(MEMBERS, id) || self.has(NODES, id)) && !self.is_removed(id)
+    }
+
     /// Returns whether the machine `id` was removed from the cluster.
     #[must_use]
     pub fn is_removed(&self, id: &str) -> bool {

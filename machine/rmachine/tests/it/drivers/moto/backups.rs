@@ -131,6 +131,12 @@ fn an_election_is_rolled_back_only_on_request(cloud: &Cloud) {
         cloud.ok(&format!("{restore} --application-keys {choice}"));
         assert_eq!(cloud.ok("rmachine kvctl get --prefix /db/ --print-value-only"), value);
     }
+
+    cloud.ok("rmachine kvctl put /db/leader a --lease $(rmachine kvctl lease grant 600 | cut -d ' ' -f 2)
+         rmachine cluster backup prod prod.db; rmachine ssh a sudo systemctl stop fleet kv
+         rmachine ssh a sudo rm -r /var/lib/kv/member/wal /var/lib/kv/member/state");
+    fails(cloud, restore, "lock or election below /db/");
+    cloud.ok(&format!("{restore} --application-keys restore"));
 }
 
 #[test]
