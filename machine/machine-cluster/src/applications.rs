@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 use fleet_join::Issued;
 use machine_control::context::Context;
-use machine_control::failure::Failure;
+use machine_control::failure::{self, Failure};
 use machine_control::machine::Machine;
 use machine_pki::Certificate;
 use machine_types::MachineName;
@@ -18,7 +18,7 @@ use time::{Duration, OffsetDateTime};
 
 use crate::kv::Kv;
 
-/// The file in the cluster's directory that lists the certificates which this workstation has revoked.
+/// The file in the cluster's directory that lists the certificates which this workstation knows to be revoked.
 const REMEMBERED: &str = "revoked-certificates.json";
 /// The timeout for reading the record. `status` must not wait long for a member that has just failed.
 const READ_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(8);
@@ -91,8 +91,8 @@ impl<'a> Applications<'a> {
         Self { context, cluster, member }
     }
 
-    /// Lists the certificates, sorted by name and then from oldest to newest. A certificate that this workstation has
-    /// revoked is revoked again if a colleague's recovery has lost that.
+    /// Lists the certificates, sorted by name and then from oldest to newest. This workstation remembers the
+    /// revocations that it sees, and repeats those that a recovery or the replacement of all machines has lost.
     pub fn list(&self) -> Result<Vec<(Record, State)>, Failure> {
         let ca = machine_store::read(&self.context.store.cluster(self.cluster).join("ca.pem"))?;
         let ca = String::from_utf8_lossy(&ca);
@@ -104,9 +104,21 @@ impl<'a> Applications<'a> {
                 .map_err(|_| kv_client::Error::Timeout(scaled(READ_TIMEOUT)))?
         })?;
         let revoked_here = remembered(self.context, self.cluster)?;
+        // New machines have the old CA, but a store that has never heard of its certificates.
+        let is_unknown = |issued: &&Issued| {
+            !revoked.contains(&issued.serial) && stored.iter().all(|record| record.issued != **issued)
+        };
+        for issued in
+            revoked_here.iter().filter(is_unknown).filter(|it| it.valid_until > now.unix_timestamp())
+        {
+            self.call(async |store| store.revoke_certificate(issued).await)?;
+        }
         let mut listed = Vec::new();
         for record in stored {
             let mut is_revoked = revoked.contains(&record.issued.serial);
+            if is_revoked && !revoked_here.contains(&record.issued) {
+                failure::warn(self.remember(&record.issued));
+            }
             if !is_revoked && revoked_here.contains(&record.issued) {
                 self.call(async |store| store.revoke_certificate(&record.issued).await)?;
                 eprintln!("note: the store had lost the revocation of `{}`, so it was repeated", record.name);
@@ -134,6 +146,10 @@ impl<'a> Applications<'a> {
 
     pub fn revoke(&self, issued: &Issued) -> Result<(), Failure> {
         self.call(async |store| store.revoke_certificate(issued).await)?;
+        self.remember(issued)
+    }
+
+    fn remember(&self, issued: &Issued) -> Result<(), Failure> {
         let mut all = remembered(self.context, self.cluster)?;
         all.push(issued.clone());
         let file = self.context.store.cluster(self.cluster).join(REMEMBERED);
@@ -163,8 +179,8 @@ impl<'a> Applications<'a> {
     }
 }
 
-/// Returns the certificates that this workstation has revoked. A restore or a recovery keeps them revoked even if every
-/// store that knew of it is lost.
+/// Returns the certificates that this workstation knows to be revoked. A restore or a recovery keeps them revoked even if
+/// every store that knew of it is lost.
 pub(crate) fn remembered(context: &Context, cluster: &MachineName) -> Result<Vec<Issued>, Failure> {
     let file = context.store.cluster(cluster).join(REMEMBERED);
     if !machine_store::is_there(&file)? {

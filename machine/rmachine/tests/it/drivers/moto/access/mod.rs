@@ -119,6 +119,8 @@ fn a_restore_of_a_stopped_or_lost_store_keeps_a_certificate_revoked() {
     cloud.ok("rmachine rm -f a");
     let flags = format!("--amazonec2-ami {} --engine-opt cgroup-parent={}", cloud.image(), cloud.cgroup());
     cloud.ok(&format!("rmachine create -d amazonec2 {flags} --cluster prod b"));
+    cloud.ok("rmachine cluster cert ls prod");
+    assert_ne!(cloud.ok("rmachine kvctl get --prefix /_coreos.com/fleet/join/revoked/"), "");
     cloud.ok("rmachine cluster restore -f prod backup.db");
     cloud.prints("rmachine cluster cert ls prod", "revoked");
 }
