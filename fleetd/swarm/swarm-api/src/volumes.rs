@@ -22,10 +22,15 @@ use crate::{Labels, Timestamp};
 pub const KUBERNETES_PREFIX: &str = "pv/";
 /// The label of a service or a volume with which several tasks of one service may write to the volume.
 pub const SHARED_LABEL: &str = "rmachine.shared";
+/// The stored label of a service that has the default volume policy. An update with this label gives that policy to a
+/// service of release 0.5.0 or earlier.
+pub const DEFAULT_POLICY_LABEL: &str = "rmachine.volumes.is-default";
 /// The label of a service that lists, with commas, the volumes on whose machine its own new volumes should be created.
 pub const BESIDE_LABEL: &str = "rmachine.volumes.beside";
 /// The beginning of the error of a task that its machine did not start, in order to protect a database.
 pub const DECLARED_VOLUME: &str = "the image's VOLUME";
+/// The same for a database that was recognized by its files.
+pub const FOUND_DATABASE: &str = "the database";
 
 /// Returns whether a volume with this value of the driver option `type` keeps its data on its machine's disks.
 pub fn is_local_type(kind: &str) -> bool {
@@ -74,6 +79,12 @@ pub struct Volume {
     pub sharers: BTreeSet<String>,
     /// The names of the services that already had several replicas when the volume was adopted.
     pub earlier_sharers: BTreeSet<String>,
+    /// For each service's name, the other services that run the same program on the volume, as after a renaming.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub twins: BTreeMap<String, BTreeSet<String>>,
+    /// The names of the services that were twins already when the volume was adopted, and may stay so.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub earlier_twins: BTreeSet<String>,
     /// Where each service last ran with the volume, by the service's id.
     pub mount_points: BTreeMap<String, BTreeSet<String>>,
     /// The same by the service's name. It outlasts the services, so that a later deployment can tell what it would hide.

@@ -8,7 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
-use swarm_api::volumes::DECLARED_VOLUME;
+use swarm_api::volumes::{DECLARED_VOLUME, FOUND_DATABASE};
 use swarm_api::{Task, TaskSpec, TaskState, Timestamp};
 
 use crate::placement::Constraint;
@@ -364,7 +364,9 @@ fn refusals(state: &State) -> impl Iterator<Item = (String, &str)> {
     attempts.sort_by_key(|task| task.created_at);
     let latest =
         BTreeMap::from_iter(attempts.into_iter().map(|task| (key(task), state.status(task).err.as_str())));
-    latest.into_iter().filter(|(_, error)| error.starts_with(DECLARED_VOLUME))
+    latest
+        .into_iter()
+        .filter(|(_, error)| [DECLARED_VOLUME, FOUND_DATABASE].iter().any(|it| error.starts_with(it)))
 }
 
 fn is_waiting(task: &TaskRecord, is_bound: IsBound<'_>) -> bool {

@@ -3,8 +3,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use swarm_api::TaskState;
+use swarm_api::images::repository;
 use swarm_api::volumes::Volume;
+use swarm_api::{ServiceSpec, TaskState};
 
 use super::policy::{self, Sharing};
 use super::{Records, mounts};
@@ -57,7 +58,42 @@ impl<'a> Uses<'a> {
         if volume.last_mounts.is_empty() {
             volume.last_mounts = last_mounts;
         }
+        volume.twins = twins(state, volume);
+        if is_adopted_now {
+            volume.earlier_twins.extend(std::mem::take(&mut volume.twins).into_keys());
+        }
     }
+}
+
+/// Finds the users of a volume that would be replicas of one service, were it not for their names.
+fn twins(state: &State, volume: &Volume) -> BTreeMap<String, BTreeSet<String>> {
+    let specs = state.services.values().map(|service| &service.spec);
+    let writers = specs.filter(|it| volume.users.contains(&it.name) && !volume.sharers.contains(&it.name));
+    let writers = Vec::from_iter(writers);
+    let mut twins = BTreeMap::<_, BTreeSet<_>>::new();
+    for one in &writers {
+        for other in writers.iter().filter(|other| other.name != one.name) {
+            let is_exempt = [one, other].iter().all(|it| volume.earlier_twins.contains(&it.name));
+            if !is_exempt && runs_same_program(one, other, &volume.name) {
+                twins.entry(one.name.clone()).or_default().insert(other.name.clone());
+            }
+        }
+    }
+    twins
+}
+
+/// An application's scheduler or queue worker often shares its image and its volume, but has another command or variable.
+/// The image's tag does not count, because a deployment may change it together with the name.
+fn runs_same_program(one: &ServiceSpec, other: &ServiceSpec, volume: &str) -> bool {
+    let program = |spec: &ServiceSpec| {
+        let container = spec.task_template.container_spec.as_ref()?;
+        let mount = container.mounts.iter().find(|mount| mount.source == volume && !mount.read_only)?;
+        let subpath = mount.volume_options.as_ref().map(|it| it.subpath.clone()).unwrap_or_default();
+        let words = [&container.command[..], &container.args[..]].concat();
+        let variables = BTreeSet::from_iter(container.env.iter().cloned());
+        Some((repository(&container.image).to_owned(), words, variables, mount.target.clone(), subpath))
+    };
+    program(one).is_some_and(|it| Some(it) == program(other))
 }
 
 fn mount_points(state: &State, task: &TaskRecord) -> BTreeMap<String, BTreeSet<String>> {

@@ -147,6 +147,23 @@ fn a_database_gets_neither_a_second_replica_nor_an_empty_directory() {
     manager.must(&format!("{UPDATE} --label-add rmachine.shared=true twins"));
     worker.wait_for("docker ps -q -f name=twins | wc -l", "2");
 
+    // An image may declare nothing, but the files show that the volume holds a database.
+    worker.must("mkdir root/volumes/uploads/_data/pg; touch root/volumes/uploads/_data/pg/PG_VERSION");
+    manager.must("docker service scale -d web=3");
+    wait_for_error(&manager, "web", "the database in volume uploads would get a second writer");
+    manager.must("docker service rm web");
+
+    // A renamed service starts only once the former one is gone.
+    manager.must(&format!(
+        "{CREATE} --name old --constraint node.role==worker --mount src=rows,dst=/d {database}"
+    ));
+    worker.wait_for("wc -l <root/volumes/rows/_data/starts", "1");
+    manager.must(&format!("{CREATE} --name renamed --mount src=rows,dst=/d {database}"));
+    wait_for_error(&manager, "renamed", "remove the former service");
+    assert_eq!(worker.must("wc -l <root/volumes/rows/_data/starts"), "1");
+    manager.must("docker service rm old");
+    worker.wait_for("wc -l <root/volumes/rows/_data/starts", "2");
+
     // A user who mounts another volume there means it.
     manager.must(&format!("{UPDATE} --mount-add dst=/d db"));
     manager.wait_for_volume("data", |it| it["mount_points"] == json!({}));

@@ -344,6 +344,26 @@ fn replicas_may_share_a_volume_with_the_label_or_if_they_did_before_the_upgrade(
 }
 
 #[test]
+fn services_that_differ_only_by_name_are_twins_unless_they_were_before_the_upgrade() {
+    let mut world = World::new(1);
+    before_upgrade(&mut world, |world| {
+        world.create("blue", &[mounts(&["site"])]);
+        world.create("green", &[mounts(&["site"])]);
+    });
+    world.create("db", &[mounts(&["data"])]);
+    world.run(3);
+    world.create("pg", &[mounts(&["data"])]);
+    world.create("cron", &[mounts(&["data"]), json!({ "TaskTemplate.ContainerSpec.Args": ["cron"] })]);
+    world.create("labelled", &[mounts(&["data"]), json!({ "Labels": { "rmachine.shared": "true" } })]);
+    world.run(3);
+    assert_eq!(json!(record(&world, "data").twins), json!({ "db": ["pg"], "pg": ["db"] }));
+    assert!(record(&world, "site").twins.is_empty());
+    world.remove("db");
+    world.run(3);
+    assert!(record(&world, "data").twins.is_empty());
+}
+
+#[test]
 fn a_mount_point_is_on_record_until_the_service_runs_without_it() {
     let mut world = database(json!({}));
     let paths = |world: &World| Vec::from_iter(record(world, "data").mount_points.into_values().flatten());
