@@ -24,9 +24,21 @@ pub(crate) struct Container {
     pub(crate) image: String,
     pub(crate) command: String,
     pub(crate) created: i64,
+    pub(crate) mounts: Vec<MountPoint>,
+}
+
+#[derive(Clone, Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub(crate) struct MountPoint {
+    /// The name of the volume, if the mount is of one.
+    name: String,
 }
 
 impl Container {
+    pub(crate) fn has_volume(&self, name: &str) -> bool {
+        self.mounts.iter().any(|mount| mount.name == name)
+    }
+
     /// Returns the container's own name. The other entries of `names` are links.
     pub(crate) fn name(&self) -> &str {
         let mut names = self.names.iter().map(|name| name.trim_start_matches('/'));

@@ -10,7 +10,7 @@ use swarm_core::placement::Reservation;
 
 use super::call::field;
 use super::survey::{self, ids};
-use super::{Call, images, networks, transfer};
+use super::{Call, images, networks, transfer, volumes};
 use crate::client::Request;
 use crate::engine::Engine;
 use crate::engines::{Engines, query_all};
@@ -54,12 +54,17 @@ pub(super) async fn create(mut call: Call<'_>) -> Result {
         }
     };
     if order.wants_rescheduling() {
-        let warnings = field(&mut created, "Warnings");
-        let own =
-            "containers are not rescheduled when their machine fails: use `docker service create` for that";
-        *warnings = warnings.as_array().into_iter().flatten().cloned().chain([own.into()]).collect();
+        warn(
+            &mut created,
+            "containers are not rescheduled when their machine fails: use `docker service create` for that",
+        );
     }
     call.reply(StatusCode::CREATED, created).await
+}
+
+fn warn(created: &mut Value, warning: &str) {
+    let warnings = field(created, "Warnings");
+    *warnings = warnings.as_array().into_iter().flatten().cloned().chain([warning.into()]).collect();
 }
 
 impl Order {
@@ -122,8 +127,13 @@ impl Order {
             let (scope, plain) = engines.scope(name).await.map_err(invalid)?;
             if plain != name {
                 self.needs.required.push((format!("the volume {name}"), [scope[0].id.clone()].into()));
-            } else if let Ok(found) = query_all(&scope, &Request::get(format!("/volumes/{name}"))).await {
-                self.needs.preferred.push(ids(&found));
+                continue;
+            }
+            let copies =
+                query_all(&scope, &Request::get(format!("/volumes/{name}"))).await.unwrap_or_default();
+            self.needs.preferred.push(ids(&copies));
+            if copies.iter().all(|(_, volume)| volumes::is_local(volume)) {
+                self.needs.volumes.push((name.to_owned(), volumes::holders(name, &copies).await));
             }
         }
         Ok(())
@@ -193,7 +203,14 @@ impl Order {
         if !self.holders.contains(&engine.id) {
             return Ok(Attempt::LacksImage(engine));
         }
-        let created = engine.query(&self.request_for(&machines[index])).await?;
+        let mut created = engine.query(&self.request_for(&machines[index])).await?;
+        if let Some(volume) = self.needs.absent_volume(&machines, index) {
+            let machine = &machines[index].info.name;
+            warn(
+                &mut created,
+                &format!("the volume {volume} starts empty on {machine}: its data is on another machine"),
+            );
+        }
         engine.containers().await;
         Ok(Attempt::Created(created))
     }

@@ -1,15 +1,21 @@
 //! Serves the volume routes. `MACHINE/NAME` refers to a volume on one machine, and a plain name refers to that volume
 //! on every machine.
 
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
 use http::StatusCode;
 use serde::Deserialize;
-use serde_json::json;
+use serde_json::{Value, json};
+use swarm_api::volumes::is_local_type;
 
 use super::Call;
 use super::call::field;
+use super::survey::ids;
 use crate::Result;
-use crate::client::{objects, text};
-use crate::engines::{change_all, query_all};
+use crate::client::{Request, objects, text};
+use crate::engine::Engine;
+use crate::engines::{Answers, change_all, each, query_all};
 
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
@@ -53,4 +59,31 @@ pub(super) async fn remove(mut call: Call<'_>, name: &str) -> Result {
     call.request.path = format!("/volumes/{name}");
     change_all(&scope, &call.request).await?;
     call.reply(StatusCode::NO_CONTENT, ()).await
+}
+
+/// Whether a volume keeps its data on its machine's disks.
+pub(super) fn is_local(volume: &Value) -> bool {
+    text(volume, "Driver") == "local" && is_local_type(text(&volume["Options"], "type"))
+}
+
+/// Returns the machines whose copy of a volume has data. `docker volume create` puts an empty copy on every machine.
+pub(super) async fn holders(name: &str, copies: &Answers<Value>) -> BTreeSet<String> {
+    if copies.len() < 2 {
+        return ids(copies);
+    }
+    let engines = Vec::from_iter(copies.iter().map(|(engine, _)| Arc::clone(engine)));
+    let mut lists = each(&engines, Engine::containers).await;
+    lists.retain(|(_, containers)| containers.iter().any(|it| it.has_volume(name)));
+    if !lists.is_empty() {
+        return ids(&lists);
+    }
+    // Sizes are the last resort, because an engine reads all of its volumes' directories for them.
+    let request = &Request::get("/system/df").with("type", "volume");
+    let mut usages =
+        each(&engines, |engine| async move { engine.query(request).await.unwrap_or_default() }).await;
+    usages.retain(|(_, usage)| {
+        let mut volumes = usage["Volumes"].as_array().into_iter().flatten();
+        !volumes.any(|it| it["Name"] == name && it["UsageData"]["Size"] == 0)
+    });
+    ids(&usages)
 }

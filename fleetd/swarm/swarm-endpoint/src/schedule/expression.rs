@@ -105,6 +105,12 @@ impl Expression {
         values.into_iter().any(|value| self.pattern.is_match(value)) == self.is_equal
     }
 
+    /// Whether this is a requirement such as `constraint:node==b`.
+    pub(crate) fn names_machine(&self) -> bool {
+        let is_name = ["node", "node.hostname", "node.id"].contains(&self.key.as_str());
+        self.kind == Kind::Constraint && self.is_equal && !self.is_soft && is_name
+    }
+
     pub(crate) fn concerns_images(&self) -> bool {
         self.kind == Kind::Affinity && self.key == "image"
     }

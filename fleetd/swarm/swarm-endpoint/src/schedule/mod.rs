@@ -41,6 +41,8 @@ pub(crate) struct Needs {
     /// The objects that the container requires. Each entry has a description for messages, and the ids of the machines
     /// that have the object.
     pub(crate) required: Vec<(String, BTreeSet<String>)>,
+    /// The container's local volumes by name, each with the ids of the machines that are known to have its data.
+    pub(crate) volumes: Vec<(String, BTreeSet<String>)>,
     /// The sets of preferred machine ids, the most important first.
     pub(crate) preferred: Vec<BTreeSet<String>>,
     /// The image's architectures. Machines of other architectures rank last, since they can only emulate the image.
@@ -53,10 +55,17 @@ pub(crate) fn choose(machines: &[Machine], needs: &Needs, settings: Settings, ra
     let candidates: Vec<_> =
         machines.iter().zip(&presences).map(|(machine, it)| machine.candidate(it)).collect();
     let request = needs.usage.request();
+    // A user who names the machine may want a separate volume on each.
+    let follows_data = !needs.expressions.iter().any(Expression::names_machine);
     let mut eligible = Vec::new();
     let mut obstacles = Vec::new();
     for (index, machine) in machines.iter().enumerate() {
-        match candidates[index].obstacle(&request).map(describe).or_else(|| machine.mismatch(needs)) {
+        let lacks_data = || {
+            let volume = if follows_data { needs.absent_volume(machines, index) } else { None };
+            volume.map(|name| format!("does not have the data of the volume {name}"))
+        };
+        let obstacle = candidates[index].obstacle(&request).map(describe);
+        match obstacle.or_else(|| machine.mismatch(needs)).or_else(lacks_data) {
             Some(obstacle) => obstacles.push(format!("{} {obstacle}", machine.info.name)),
             None => eligible.push(index),
         }
@@ -85,6 +94,21 @@ pub(crate) fn choose(machines: &[Machine], needs: &Needs, settings: Settings, ra
         };
         ApiError::new(500, format!("{summary}: {}", obstacles.join("; ")))
     })
+}
+
+impl Needs {
+    /// Returns a volume whose data is on other machines than the one at `index`. A container counts as data, since it
+    /// may not have written yet, and since it is all that is known of a machine that is down.
+    pub(crate) fn absent_volume(&self, machines: &[Machine], index: usize) -> Option<&str> {
+        let is_absent = |(name, holders): &&(String, BTreeSet<String>)| {
+            let has_data = |machine: &Machine| {
+                holders.contains(&machine.member.id)
+                    || machine.containers.iter().any(|it| it.has_volume(name))
+            };
+            !has_data(&machines[index]) && machines.iter().any(has_data)
+        };
+        self.volumes.iter().find(is_absent).map(|(name, _)| name.as_str())
+    }
 }
 
 fn describe(obstacle: Obstacle) -> String {

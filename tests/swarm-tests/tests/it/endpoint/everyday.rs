@@ -131,6 +131,16 @@ fn volumes_and_networks(client: &Client<'_>) {
     client.refuses("docker volume rm one", "node2: ");
     client.must("docker container prune -f; docker volume rm all node2/one; docker network rm local");
     assert_eq!(client.must("docker volume ls -q; docker network ls -qf name=local"), "");
+
+    // Every machine has the volume, but only one has its data.
+    client.must("docker volume create rows");
+    client.must("docker run --rm -e constraint:node==node2 -v rows:/v busybox sh -c 'echo kept > /v/f'");
+    let elsewhere = "docker run --rm -e 'constraint:node!=node2' -v rows:/v busybox true";
+    client.refuses(elsewhere, "node1 does not have the data of the volume rows");
+    assert_eq!(client.must("docker run --rm -v rows:/v busybox cat /v/f"), "kept");
+    let output = client.must("docker run --rm -e constraint:node==node1 -v rows:/v busybox true 2>&1");
+    assert!(output.contains("the volume rows starts empty on node1"), "{output}");
+    client.must("docker volume rm rows");
 }
 
 fn rights(manager: &Node, worker: &Node) {
