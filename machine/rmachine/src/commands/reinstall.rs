@@ -135,7 +135,8 @@ fn begin(
     let volumes = if is_evacuated {
         departure::Plan::default()
     } else {
-        Request::new(slice::from_ref(name), Action::Erase, &args.destroy.words).plan(context)?
+        let request = Request::new(slice::from_ref(name), Action::Erase, &args.destroy.words);
+        Request { guards_plain_volumes: true, ..request }.plan(context)?
     };
     let mut shown = planner::Plan::default();
     let is_listed = machine.record.host_options.cluster.is_some() || roster::listing(context, name).is_some();

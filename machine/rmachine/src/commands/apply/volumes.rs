@@ -73,7 +73,10 @@ fn request<'a>(run: &Run<'a>, step: &'a Step) -> Option<Request<'a>> {
         Step::Remove { name, .. } | Step::Reinstall { name, .. } => (name, Action::Erase),
         _ => return None,
     };
-    Some(Request::new(slice::from_ref(name), action, &run.args.destroy.words))
+    Some(Request {
+        guards_plain_volumes: true,
+        ..Request::new(slice::from_ref(name), action, &run.args.destroy.words)
+    })
 }
 
 fn effects(run: &Run<'_>, plan: &Plan, observed: &Observed) -> Result<BTreeSet<Effect>, Failure> {

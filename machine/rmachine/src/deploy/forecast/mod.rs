@@ -32,7 +32,7 @@ pub(crate) struct Use {
     /// Whether the data matters and is on a machine's disk, unlike that of a cache or a file server.
     has_local_data: bool,
     /// Whether the service's label says that its volumes are caches.
-    is_cache: bool,
+    pub(crate) is_cache: bool,
     /// How many replicas write to the volume at once, unless its label says that this is intended.
     writers: u64,
     /// Whether the service has no rules for its placement, so that it simply runs where the volume is.

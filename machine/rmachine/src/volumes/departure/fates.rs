@@ -90,13 +90,17 @@ pub(crate) fn describe(status: &VolumeStatus, terms: Terms, fate: Fate, now: Tim
 /// Returns the line of a plan about a machine's volumes that have no record, such as those of plain containers.
 pub(crate) fn describe_others(machine: &str, mut names: Vec<String>, destroys_disk: bool) -> Option<String> {
     let count = names.len();
-    names.retain(|name| name.len() != 64 || !name.bytes().all(|byte| byte.is_ascii_hexdigit()));
+    names.retain(|name| !is_anonymous(name));
     names.sort();
     if names.len() < count {
         names.push(format!("{} without a name", count - names.len()));
     }
     let fate = if destroys_disk { "is destroyed" } else { "stays on its disk, outside the cluster" };
     (count > 0).then(|| format!("the data in these volumes of {machine} {fate}: {}", names.join(", ")))
+}
+
+pub(super) fn is_anonymous(name: &str) -> bool {
+    name.len() == 64 && name.bytes().all(|byte| byte.is_ascii_hexdigit())
 }
 
 #[cfg(test)]

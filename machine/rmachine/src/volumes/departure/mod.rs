@@ -2,6 +2,7 @@
 //! `apply` all show a [`Plan`], call [`Plan::evacuate`] before the machines leave, and [`Plan::settle`] afterwards.
 
 mod fates;
+mod plain;
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -17,6 +18,7 @@ use machine_control::planner;
 use machine_core::cluster::Cluster;
 use machine_driver::Scope;
 use machine_types::{MachineName, State};
+use plain::PlainVolume;
 use swarm_api::volumes::{Condition, KUBERNETES_PREFIX, Phase, Volume, VolumeStatus};
 
 use super::select::is_named;
@@ -33,7 +35,7 @@ const RESTORE_DELAY: Duration = Duration::from_secs(5);
 /// The flag that gives up volumes by name.
 #[derive(Clone, Debug, Default, clap::Args)]
 pub(crate) struct DestroyVolumes {
-    /// Give up the data of this volume, although a service uses it; may be repeated
+    /// Give up the data of this volume, although it is in use; may be repeated
     #[arg(long = "destroy-volume", value_name = "VOLUME")]
     pub(crate) words: Vec<String>,
 }
@@ -57,6 +59,9 @@ pub(crate) struct Request<'a> {
     pub(crate) is_forced: bool,
     /// Whether the command adds a machine before these leave.
     pub(crate) gets_others: bool,
+    /// Whether the volumes of units and plain containers need their names too. A command sets this if erasing a disk is
+    /// only a side effect of what the user has asked for.
+    pub(crate) guards_plain_volumes: bool,
     /// The values of `--destroy-volume`.
     pub(crate) given_up: &'a [String],
 }
@@ -65,6 +70,10 @@ pub(crate) struct Request<'a> {
 #[derive(Default)]
 pub(crate) struct Plan {
     entries: Vec<Entry>,
+    /// The guarded volumes that have no record.
+    plain: Vec<PlainVolume>,
+    /// The volumes that the cluster takes care of, or that are caches, each with a machine that leaves.
+    managed: BTreeSet<(MachineName, String)>,
     /// The lines about data that has no record.
     warnings: Vec<String>,
     /// The fleet ids of the machines that leave.
@@ -82,7 +91,7 @@ struct Entry {
 
 impl<'a> Request<'a> {
     pub(crate) fn new(machines: &'a [MachineName], action: Action, given_up: &'a [String]) -> Self {
-        Self { machines, action, is_forced: false, gets_others: false, given_up }
+        Self { machines, action, is_forced: false, gets_others: false, guards_plain_volumes: false, given_up }
     }
 
     /// Asks the machines' clusters for their volumes. Changes nothing.
@@ -97,6 +106,13 @@ impl<'a> Request<'a> {
                     failure
                         .within(&format!("could not find out which volumes of cluster `{name}` are affected"))
                 })?,
+            }
+        }
+        if self.guards_plain_volumes {
+            for machine in self.machines.iter().filter(|machine| self.destroys_disk(context, machine)) {
+                let mut volumes = plain::of(context, machine, self.given_up);
+                volumes.retain(|volume| !plan.managed.contains(&(machine.clone(), volume.name.clone())));
+                plan.plain.extend(volumes);
             }
         }
         Ok(plan)
@@ -134,7 +150,15 @@ impl<'a> Request<'a> {
                 leaving.push((machine.clone(), id));
             }
         }
+        let caches = if self.guards_plain_volumes { plain::caches(context, name) } else { Vec::new() };
         for (machine, id) in leaving {
+            // The directory that a move has left behind may not be set aside yet.
+            let was_here = |it: &&Volume| {
+                [&it.machine, &it.moved_from].iter().any(|at| !at.is_empty() && is_same_machine(at, &id))
+            };
+            let own = listing.volumes.iter().map(|status| &status.volume).filter(was_here);
+            let managed = own.map(|volume| &volume.name).chain(&caches);
+            plan.managed.extend(managed.map(|volume| (machine.clone(), volume.clone())));
             let destroys_disk = self.destroys_disk(context, &machine);
             let may_restore = self.action != Action::Leave;
             let terms = Terms { destroys_disk, has_others, is_forced: self.is_forced, may_restore };
@@ -227,16 +251,19 @@ impl Plan {
     /// Returns whether a value of `--destroy-volume` applies to a volume of this plan.
     pub(crate) fn gives_up(&self, word: &str) -> bool {
         self.entries.iter().any(|entry| is_named(&entry.status.volume, word))
+            || self.plain.iter().any(|volume| volume.is_named(word))
     }
 
-    /// Fails if the plan destroys a volume that a service uses, and the user has not named that volume.
+    /// Fails if the plan destroys a volume that is in use, and the user has not named that volume.
     pub(crate) fn require_names(&self) -> Result<(), Failure> {
         let unnamed = self.entries.iter().filter(|it| fates::needs_name(&it.status, it.terms, it.fate));
-        let references = Vec::from_iter(unnamed.map(|entry| entry.reference.as_str()));
+        let mut references = Vec::from_iter(unnamed.map(|entry| entry.reference.clone()));
+        let users = if references.is_empty() { "containers" } else { "services" };
+        references.extend(self.plain.iter().filter(|volume| volume.needs_name).map(PlainVolume::reference));
         if references.is_empty() {
             return Ok(());
         }
-        Err(Failure::new(format!("this would destroy data that services use: {}", references.join(", ")))
+        Err(Failure::new(format!("this would destroy data that {users} use: {}", references.join(", ")))
             .hint(format!("to give it up, add `--destroy-volume {}`", references.join(" --destroy-volume "))))
     }
 

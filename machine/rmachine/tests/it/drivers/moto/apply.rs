@@ -208,7 +208,10 @@ fn a_job_applies_the_file_with_nothing_but_its_token() {
     apply(&cloud, "", "change engine-label of w");
     cloud.ok("printf 'variant: fcos\\nversion: 1.5.0\\n' > git/host.bu");
     edit(&cloud, "s/role: worker/&, ignition: host.bu/");
-    let output = apply(&cloud, "--prune", "remove machine w to change its ignition; create worker w");
+    cloud.eventually("rmachine ssh w docker run --rm -v rows:/data box busybox cp /bin/busybox /data");
+    cloud.prints("! rmachine apply -y --prune git/cluster.yaml", "`--destroy-volume rows@w`");
+    let flags = "--prune --destroy-volume rows@w";
+    let output = apply(&cloud, flags, "remove machine w to change its ignition; create worker w");
     assert!(output.contains("volumes of w is destroyed: rows"), "{output}");
     next_job();
     assert_eq!(apply(&cloud, "--prune", ""), "Cluster prod matches git/cluster.yaml.");
