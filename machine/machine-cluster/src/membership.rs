@@ -126,7 +126,9 @@ pub struct Departure {
     silently: bool,
     /// The manager with the newest data, if the last managers leave while workers stay.
     last_copy: Option<MachineName>,
-    /// Whether the machines go even if that manager's data cannot be saved.
+    /// Whether these are the last machines of a cluster of servers, whose store is saved if a manager answers.
+    ends_cluster: bool,
+    /// Whether the machines go even if the data of `last_copy` cannot be saved.
     is_forced: bool,
     drained: OnceLock<Drained>,
     logins: Once,
@@ -200,7 +202,9 @@ fn examine(
             users::check_credential(context, &record.name)?;
         }
         if leaving.len() == record.members.len() {
-            departures.push(Departure::new(record.name, leaving, true));
+            let has_manager = record.members.values().any(|member| member.complete && !member.worker);
+            let ends_cluster = record.is_routed() && has_manager;
+            departures.push(Departure { ends_cluster, ..Departure::new(record.name, leaving, true) });
             continue;
         }
         moved::follow_cluster(context, &record.name);
@@ -286,6 +290,7 @@ impl Departure {
             machines,
             silently,
             last_copy: None,
+            ends_cluster: false,
             is_forced: false,
             drained: OnceLock::new(),
             logins: Once::new(),
@@ -300,6 +305,11 @@ impl Departure {
         &self.machines
     }
 
+    /// Saves no backup when the last machines go, because the user has asked to destroy the cluster.
+    pub fn discard_store(&mut self) {
+        self.ends_cluster = false;
+    }
+
     /// Has the cluster move the workloads off the departing machines, and take the machines out of its store and its
     /// fleet. It finishes that even if this command is killed. If pods remain, the machines stay, unless `force` is set.
     /// Call [`Departure::depart`] for each machine afterwards.
@@ -312,6 +322,13 @@ impl Departure {
             }
         }
         let record = cluster::load(context, &self.cluster)?;
+        if self.ends_cluster
+            && let Ok(seen) = observe(context, &record)
+            && let Some((manager, _)) = seen.newest()
+        {
+            // Scripts remove whole clusters in this way, so a failure does not stop them.
+            machine_control::failure::warn(backup::save_last_copy(context, &self.cluster, manager));
+        }
         if self.silently
             || !record.members.iter().any(|(name, it)| it.complete && !self.machines.contains(name))
         {

@@ -87,8 +87,9 @@ pub(crate) fn remove_all(
     approval: &Approval,
 ) -> Result<Vec<String>, Failure> {
     let words: Vec<String> = names.iter().map(ToString::to_string).collect();
-    Removal::check(context, &words, true, Answer::Yes.into(), &mut Plan::default())?
-        .perform(context, approval)
+    let mut removal = Removal::check(context, &words, true, Answer::Yes.into(), &mut Plan::default())?;
+    removal.departures.iter_mut().for_each(Departure::discard_store);
+    removal.perform(context, approval)
 }
 
 /// Removes a machine whose removal the user has already confirmed. If the cluster has no majority, this function asks

@@ -84,4 +84,6 @@ fn the_last_manager_goes_only_with_consent_and_a_backup() {
         "rmachine create $(cat flags) b; rmachine cluster restore -f prod .rmachine/kept-backups/prod-*.db",
     );
     assert_eq!(cloud.ok("rmachine kvctl get key --print-value-only"), "kept");
+    // The store is also saved if no worker stays.
+    cloud.ok("rm -r .rmachine/kept-backups; rmachine rm -y b; test -s .rmachine/kept-backups/prod-*.db");
 }
