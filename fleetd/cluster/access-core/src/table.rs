@@ -128,7 +128,7 @@ pub const ROWS: &[Row] = &[
               join/invitations access/users access/removed access/notes access/login backups volumes/*/backup
               /dashboard/api/machine/*/start /dashboard/api/machine/*/resume /dashboard/api/engine/**
          PUT units/* rollouts/* machines/* drain/* autoscale/* addresses/* backups/settings updates/status/*
-             volumes/*/backup-password /dashboard/api/key
+             volumes/*/backup-password access/users/*/scope /dashboard/api/key
          PATCH machines
          DELETE units/* machines/* drain/* autoscale/* addresses/* updates/lock/* updates/rejected/* access/users/*
                 /dashboard/api/key /dashboard/api/engine/**"),

@@ -131,13 +131,14 @@ impl Users {
     }
 
     /// Adds the changes that only `other` has. If two records have the same version, the record in `self` wins,
-    /// unless an earlier release has dropped its stacks.
+    /// unless an earlier release has dropped its stacks. A user who was [limited](Self::limit) stays so.
     pub fn merge(&mut self, other: &Self) {
         self.removed.extend(other.removed.iter().cloned());
         // A single invalid ID would prevent the managers from signing any revocation list.
         self.removed.retain(|id| is_id(id));
         for (id, user) in &other.present {
-            let rank = |user: &User| (user.version, !user.has_lost_scope());
+            let rank =
+                |user: &User| (user.authority.starts_with(SCOPED), user.version, !user.has_lost_scope());
             if self.present.get(id).is_none_or(|own| rank(own) < rank(user)) {
                 self.present.insert(id.clone(), user.clone());
             }
@@ -208,13 +209,7 @@ impl Users {
         if self.present.len() >= MAX_USERS || self.removed.len() >= MAX_REMOVED {
             return Err(format!("a cluster has at most {MAX_USERS} users, and {MAX_REMOVED} former ones"));
         }
-        for stack in new.scope.iter().flat_map(|scope| &scope.stacks) {
-            for (other, scope) in self.scopes().filter(|(other, _)| other != name) {
-                scope
-                    .check_neighbour(stack)
-                    .map_err(|problem| format!("because of user `{other}`, {problem}"))?;
-            }
-        }
+        new.scope.iter().try_for_each(|scope| self.check_neighbours(name, scope))?;
         self.take(name);
         let mut terms = new.clone();
         if terms.role == Role::Deploy {
@@ -229,6 +224,36 @@ impl Users {
             version: 0,
         };
         self.present.insert(id.to_owned(), user);
+        Ok(())
+    }
+
+    /// Limits a user who may deploy all stacks to `scope`. The user's token and certificates stay valid.
+    pub fn limit(&mut self, name: &str, scope: &Scope) -> Result<(), String> {
+        scope.check()?;
+        self.check_neighbours(name, scope)?;
+        let is_meant = |user: &User| {
+            user.terms.name == name && user.terms.role == Role::Deploy && !user.authority.starts_with(SCOPED)
+        };
+        if !self.present.values().any(is_meant) {
+            return Err(format!("there is no user `{name}` with the role `deploy` and all stacks"));
+        }
+        for user in self.present.values_mut().filter(|user| is_meant(user)) {
+            user.terms.scope = Some(scope.clone());
+            user.authority.insert_str(0, SCOPED);
+            // Earlier releases merge by the version alone. Version 0 means that the token is still unused.
+            user.version += u64::from(user.version > 0);
+        }
+        Ok(())
+    }
+
+    fn check_neighbours(&self, name: &str, wanted: &Scope) -> Result<(), String> {
+        for stack in &wanted.stacks {
+            for (other, scope) in self.scopes().filter(|(other, _)| *other != name) {
+                scope
+                    .check_neighbour(stack)
+                    .map_err(|problem| format!("because of user `{other}`, {problem}"))?;
+            }
+        }
         Ok(())
     }
 
@@ -380,6 +405,23 @@ mod tests {
         assert!(repeated.check().unwrap_err().contains("--stack"));
         rewritten.merge(&users);
         assert_eq!(rewritten, users);
+    }
+
+    #[test]
+    fn a_limited_user_keeps_its_token_and_no_older_copy_frees_it() {
+        let mut users = Users::default();
+        users.add(&new_id([0; 12]), &NewUser::new("ci", Role::Deploy), "ci", "ca", 0).unwrap();
+        let mut older = users.clone();
+        older.log_in("ci", None, "ca", 1).unwrap();
+        let mut scope = Scope::default();
+        scope.stacks.insert("shop".to_owned());
+        users.limit("ci", &scope).unwrap();
+        assert!(users.limit("ci", &scope).is_err());
+        users.merge(&older);
+        older.merge(&users);
+        assert_eq!(older, users);
+        assert_eq!(users.list("ca", 1)[0].state, State::Invited);
+        assert_eq!(users.log_in("ci", None, "ca", 1).unwrap().1.terms.scope, Some(scope));
     }
 
     #[test]

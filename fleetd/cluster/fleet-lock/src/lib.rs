@@ -12,6 +12,7 @@
 //! | --- | --- |
 //! | `com.coreos.airlock/groups/GROUP/v1/semaphore` | `{"total_slots":1,"holders":[ID]}`, shared with airlock |
 //! | `PREFIX/update/restarts` | what is known of each holder |
+//! | `PREFIX/update/two-managers` | empty; it lets either of two managers restart, although the store then pauses |
 //! | `PREFIX/update/status/MACHINE` | [`hostos_api::update::Status`] |
 //! | `PREFIX/update/rejected/DIGEST` | [`hostos_api::update::Rejection`] |
 //! | `PREFIX/update/upgrade` | [`upgrade::Upgrade`], the operation that `rmachine upgrade` stores |

@@ -75,7 +75,7 @@ impl Coordinator<'_> {
         if let Some(address) = &restart.address {
             let restarting: Vec<&str> =
                 lock.restarts.value.iter().filter_map(|other| other.address.as_deref()).collect();
-            quorum::check(self.registry.client(), address, &restarting).await?;
+            quorum::check(self.registry.client(), address, &restarting, self.key("two-managers")).await?;
         }
         if lock.semaphore.value.holders.insert(client.id.clone()) || known.is_none() || was_ahead {
             lock.restarts.value.extend(known.is_none().then(|| restart.clone()));

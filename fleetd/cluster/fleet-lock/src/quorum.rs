@@ -11,7 +11,13 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Checks that the store keeps its quorum if the machine at `address` restarts while the machines in `restarting` are
 /// down. A machine without a voting member always passes. So does the store's only voter, since waiting would not help.
-pub(crate) async fn check(client: &Client, address: &str, restarting: &[&str]) -> Result<(), Error> {
+/// If the key `consent` exists, one of two voters passes while the other serves.
+pub(crate) async fn check(
+    client: &Client,
+    address: &str,
+    restarting: &[&str],
+    consent: String,
+) -> Result<(), Error> {
     let mut voters = client.members().await?;
     voters.retain(|member| !member.is_learner);
     if voters.len() == 1 || !voters.iter().any(|member| runs_on(member, address)) {
@@ -22,8 +28,19 @@ pub(crate) async fn check(client: &Client, address: &str, restarting: &[&str]) -
     };
     let probes: Vec<_> = voters.iter().filter(stays).map(|member| serves(client, member)).collect();
     let left = join_all(probes).await.into_iter().filter(|serves| *serves).count();
-    let needed = cluster_core::quorum::majority(voters.len());
-    if left >= needed { Ok(()) } else { Err(Error::Quorum { left, needed, voters: voters.len() }) }
+    let may_pause = voters.len() == 2 && client.get(consent).await?.is_some();
+    decide(voters.len(), left, may_pause)
+}
+
+/// Decides on a restart during which `left` voters would serve.
+fn decide(voters: usize, left: usize, may_pause: bool) -> Result<(), Error> {
+    let needed = cluster_core::quorum::majority(voters);
+    let is_only_one_away = left + 1 == voters;
+    if left >= needed || may_pause && is_only_one_away {
+        Ok(())
+    } else {
+        Err(Error::Quorum { left, needed, voters })
+    }
 }
 
 /// Fails if the machine at `address` has a voting member that does not serve.
@@ -50,4 +67,22 @@ async fn serves(client: &Client, member: &pb::Member) -> bool {
     };
     let Ok(member) = Client::new(config) else { return false };
     member.get("health").await.is_ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn one_of_two_voters_restarts_only_with_consent_and_while_the_other_serves() {
+        for (voters, left, may_pause, is_allowed) in [
+            (2, 1, false, false),
+            (2, 1, true, true),
+            (2, 0, true, false),
+            (3, 2, false, true),
+            (3, 1, true, false),
+        ] {
+            assert_eq!(decide(voters, left, may_pause).is_ok(), is_allowed, "{left} of {voters}");
+        }
+    }
 }

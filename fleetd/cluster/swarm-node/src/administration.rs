@@ -10,7 +10,7 @@ use serde::de::DeserializeOwned;
 
 use crate::cluster::Cluster;
 use crate::hosted::defaults;
-use crate::restore::keys::{APPLICATIONS, REVOKED, SETTINGS, SSH_ACCOUNTS, removed_id};
+use crate::restore::keys::{APPLICATIONS, REVOKED, SETTINGS, SSH_ACCOUNTS, TWO_MANAGERS_UPDATE, removed_id};
 use crate::rules::{CLOSED_PREFIXES, CONFINED_WORKERS, OPEN_PREFIXES};
 
 /// The key that has the request for a new ingress network, while a workstation replaces that network.
@@ -107,6 +107,15 @@ impl Cluster {
 
     pub async fn set_machine_defaults(&self) -> Result<()> {
         Ok(self.client().put(defaults::KEY, "").await.map(drop)?)
+    }
+
+    /// Returns whether either of exactly two managers may restart for an update, although the store then pauses.
+    pub async fn do_two_managers_update(&self) -> Result<bool> {
+        Ok(self.client().get(TWO_MANAGERS_UPDATE).await?.is_some())
+    }
+
+    pub async fn let_two_managers_update(&self) -> Result<()> {
+        Ok(self.client().put(TWO_MANAGERS_UPDATE, "").await.map(drop)?)
     }
 
     /// Returns the request for an ingress network that a workstation has yet to create.

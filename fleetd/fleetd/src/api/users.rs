@@ -72,6 +72,7 @@ impl Api {
         match (method.as_str(), &segments[..]) {
             ("GET", ["users"]) => self.list_users().await,
             ("POST", ["users"]) => self.add_user(client, read(&body)?).await,
+            ("PUT", ["users", name, "scope"]) => self.limit_user(client, name, read(&body)?).await,
             ("DELETE", ["users", name]) => self.remove_user(client, name).await,
             ("POST", ["login"]) => self.log_in(client, read(&body)?).await,
             ("POST", ["renew"]) => self.renew_user().await,
@@ -146,6 +147,17 @@ impl Api {
         token.authority = digest;
         token.secret = secret;
         Ok(json(&token.to_string()))
+    }
+
+    async fn limit_user(&self, client: &Role, name: &str, scope: Scope) -> Result<Reply, ApiError> {
+        self.users_authority()?;
+        scope.check().map_err(refused)?;
+        self.check_grant(&scope).await?;
+        self.change_users(|users| users.limit(name, &scope)).await.map_err(unavailable)?.map_err(refused)?;
+        let mut entry = self.audit_entry(client, &format!("limit user {name}"));
+        entry.details = scope.to_string();
+        self.record_entry(entry);
+        Ok(empty(StatusCode::NO_CONTENT))
     }
 
     /// Checks that the machines understand stacks, and that the swarm's services allow giving these away. A machine that

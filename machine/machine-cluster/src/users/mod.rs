@@ -8,6 +8,7 @@ use std::path::Path;
 
 pub use access_core::Role;
 pub use access_core::audit::Entry;
+use access_core::stacks::Scope;
 pub use access_core::users::State;
 pub use access_core::wire::{Listed, NewUser, Token};
 use fleet_client::Request;
@@ -50,9 +51,21 @@ pub fn name(directory: &Path) -> Option<String> {
 pub fn list(context: &Context, cluster: &MachineName) -> Result<Vec<Listed>, Failure> {
     let kv = managers(context, cluster)?;
     let exchanged = exchange_removals(context, cluster, &kv);
-    let users = call(&kv, Request::get("/access/users"))?;
+    let users = list_through(&kv)?;
     failure::warn(exchanged);
     Ok(users)
+}
+
+/// Lists the users that a manager of `kv` knows. Unlike [`list`], it changes nothing.
+pub fn list_through(kv: &Kv) -> Result<Vec<Listed>, Failure> {
+    call(kv, Request::get("/access/users"))
+}
+
+/// Limits a user who may deploy all stacks to `scope`. The user needs no new token.
+pub fn limit(context: &Context, cluster: &MachineName, name: &str, scope: &Scope) -> Result<(), Failure> {
+    let path = format!("/access/users/{name}/scope");
+    let request = Request::new(Method::PUT, &path).with_body(json!(scope).to_string());
+    managers(context, cluster)?.call_for_users(request).map(drop)
 }
 
 /// Adds a user and returns the login token. An existing user who has not logged in, or whose credential has expired, is

@@ -117,7 +117,7 @@ pub(super) fn creation(kind: &str, spec: &Value) -> Request {
 }
 
 /// Returns the request that gives an object a new spec, unless the object has changed since it was read.
-pub(super) fn update(kind: &str, object: &Value, spec: &Value) -> Request {
+pub(crate) fn update(kind: &str, object: &Value, spec: &Value) -> Request {
     let mut request = Request::post(format!("/{kind}s/{}/update", id_of(object)));
     request.set("version", &object["Version"]["Index"].to_string());
     request.set_json(spec.to_string());

@@ -9,7 +9,7 @@ use crate::Workstation;
 
 /// The commands that have a plan.
 const PLANNED: &str = "apply, kill, pause, reinstall, restart, restore, rm, stop, upgrade, snapshot restore, \
-    cluster leave, cluster recover, cluster restore, cluster rm, cluster rotate, cluster stop";
+    cluster harden, cluster leave, cluster recover, cluster restore, cluster rm, cluster rotate, cluster stop";
 
 /// The commands that stop no machine and delete none. A group's name stands for its commands.
 const OTHERS: &str = "active, clone, completion, config, console, create, dashboard, deploy, df, discovery, doctor, \
@@ -18,7 +18,7 @@ const OTHERS: &str = "active, clone, completion, config, console, create, dashbo
     ssh, ssh-config, start, status, swarm, url, use, version, volume, \
     snapshot create, snapshot ls, snapshot rm, \
     cluster address, cluster audit, cluster backup, cluster backups, cluster cert, cluster create, cluster export, \
-    cluster hand-over, cluster harden, cluster join, cluster kubernetes, cluster login, cluster logout, cluster ls, \
+    cluster hand-over, cluster join, cluster kubernetes, cluster login, cluster logout, cluster ls, \
     cluster port, cluster recovery-key, cluster show, cluster start, cluster support-bundle, cluster token, \
     cluster user";
 

@@ -20,6 +20,8 @@ pub const CARRIED_OVER: u64 = 0;
 
 /// The prefix of each machine's settings in the fleet, among them the [mark of its removal](removed_id).
 pub(crate) const SETTINGS: &str = "/_coreos.com/fleet/setting/";
+/// The key with which `fleet_lock` lets either of two managers restart.
+pub(crate) const TWO_MANAGERS_UPDATE: &str = "/_coreos.com/fleet/update/two-managers";
 pub(crate) const INVITATIONS: &str = "/_coreos.com/fleet/join/invitation/";
 pub(super) const TOKENS: &str = "/_coreos.com/fleet/join/token/";
 pub(super) const MEMBERS: &str = "/_coreos.com/fleet/join/member/";
@@ -82,6 +84,7 @@ pub(super) const TABLE: &[(&str, Rule)] = &[
     (CONFINED_WORKERS, Rule::Both),
     (CLOSED_PREFIXES, Rule::Both),
     (OPEN_PREFIXES, Rule::Both),
+    (TWO_MANAGERS_UPDATE, Rule::Both),
     (crate::hosted::defaults::KEY, Rule::Both),
     (SSH_ACCOUNTS, Rule::Both),
     (MACHINE_LIST, Rule::Present),

@@ -44,12 +44,17 @@ pub fn update(
     registry_auth: String,
     now: Timestamp,
 ) -> Result<ServiceRecord> {
+    let asks_for_default = volumes::asks_for_default(&spec);
     let mut service = next_generation(state, old, spec, registry_auth, now)?;
     // A service that an earlier release accepted with two writers can still be updated.
     if check_order(&old.spec).is_ok() {
         check_order(&service.spec)?;
     }
-    volumes::record_default_after(&old.spec, &mut service.spec);
+    if asks_for_default {
+        volumes::record_default(&mut service.spec);
+    } else {
+        volumes::record_default_after(&old.spec, &mut service.spec);
+    }
     Ok(service)
 }
 

@@ -8,7 +8,7 @@ use swarm_api::ServiceSpec;
 use swarm_api::images::{PIN_LABEL, SOURCE_LABEL, is_tag, short_name};
 
 use crate::defaults::fingerprint;
-use crate::volumes::user_labels;
+use crate::volumes::{asks_for_default, user_labels};
 
 /// Sets the pin of `spec`, which replaces `old`. `pushed` has the ids that were last pushed under the image's name.
 /// `is_service_update` says that the request is from `docker service update`, and not from `docker service scale`.
@@ -47,7 +47,8 @@ fn keeps_pin(spec: &ServiceSpec, old: Option<&ServiceSpec>, is_service_update: b
     let Some(old) = old.filter(|old| fingerprint(old) == fingerprint(spec)) else { return false };
     // The request replaces no task. If it changes nothing else either, it asks for the newest push, as
     // `service update --image` with the same name does.
-    let has_other_purpose = spec.mode != old.mode || user_labels(spec) != user_labels(old);
+    let has_other_purpose =
+        spec.mode != old.mode || user_labels(spec) != user_labels(old) || asks_for_default(spec);
     has_other_purpose || given.is_some() && !is_service_update
 }
 

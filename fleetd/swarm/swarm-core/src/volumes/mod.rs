@@ -21,7 +21,8 @@ use std::collections::BTreeMap;
 
 pub(crate) use mounts::{all as all_mounted, mount_anonymous};
 pub(crate) use policy::{
-    Policy, advice, objection_to_label, objection_to_order, record_default, record_default_after, user_labels,
+    Policy, advice, asks_for_default, objection_to_label, objection_to_order, record_default,
+    record_default_after, user_labels,
 };
 pub(crate) use records::Records;
 use serde::{Deserialize, Serialize};

@@ -6,15 +6,13 @@
 //! read back the spec that they sent. A new service without a named volume gets only the second label, since its image
 //! may still declare a volume.
 
-use swarm_api::volumes::{SHARED_LABEL, is_local_type};
+use swarm_api::volumes::{DEFAULT_POLICY_LABEL, SHARED_LABEL, is_local_type};
 use swarm_api::{Labels, Mount, MountType, PublishMode, ServiceSpec, TaskSpec, UpdateOrder};
 
 use crate::{Mode, ports_of};
 
 /// The service label that selects the volume [`Policy`].
 pub(crate) const LABEL: &str = "rmachine.volumes";
-/// The stored label that marks the value of [`LABEL`] as the default, rather than the user's choice.
-const DEFAULT_LABEL: &str = "rmachine.volumes.is-default";
 
 /// How closely replicas follow their data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -36,7 +34,7 @@ impl Policy {
     pub(crate) fn of(spec: &ServiceSpec) -> Self {
         match spec.labels.get(LABEL).map(String::as_str) {
             _ if !matches!(Mode::of(spec), Mode::Replicated(_)) => Self::Ignore,
-            Some("wait") | None if spec.labels.contains_key(DEFAULT_LABEL) => Self::WaitForVolumes,
+            Some("wait") | None if spec.labels.contains_key(DEFAULT_POLICY_LABEL) => Self::WaitForVolumes,
             Some("wait") => Self::Wait,
             Some("ignore") => Self::Ignore,
             _ => Self::Return,
@@ -143,7 +141,7 @@ pub(crate) fn record_default(spec: &mut ServiceSpec) {
     if may_leave_data(spec) {
         spec.labels.insert(LABEL.to_owned(), "wait".to_owned());
     }
-    spec.labels.insert(DEFAULT_LABEL.to_owned(), "true".to_owned());
+    spec.labels.insert(DEFAULT_POLICY_LABEL.to_owned(), "true".to_owned());
 }
 
 /// Records the default policy in an updated spec. A service of an earlier release keeps its policy, unless it gets its
@@ -154,10 +152,15 @@ pub(crate) fn record_default_after(old: &ServiceSpec, spec: &mut ServiceSpec) {
     }
 }
 
+/// Whether a requested spec asks for the default policy.
+pub(crate) fn asks_for_default(spec: &ServiceSpec) -> bool {
+    spec.labels.contains_key(DEFAULT_POLICY_LABEL)
+}
+
 /// Returns a spec's labels without those that [`record_default`] adds.
 pub(crate) fn user_labels(spec: &ServiceSpec) -> Labels {
     let mut labels = spec.labels.clone();
-    labels.remove(DEFAULT_LABEL);
+    labels.remove(DEFAULT_POLICY_LABEL);
     if Policy::of(spec) == Policy::WaitForVolumes {
         labels.remove(LABEL);
     }

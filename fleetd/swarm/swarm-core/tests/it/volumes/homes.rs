@@ -205,6 +205,18 @@ fn an_older_service_keeps_its_policy_until_it_gets_a_label() {
 }
 
 #[test]
+fn an_older_service_gets_the_default_on_request_and_keeps_its_tasks() {
+    let mut world = older_database();
+    world.run(3);
+    let tasks = Vec::from_iter(world.state.tasks.keys().cloned());
+    update_shown(&mut world, &[json!({ "Labels": { "rmachine.volumes.is-default": "true" } })]);
+    world.run(3);
+    assert_eq!(Vec::from_iter(world.state.tasks.keys().cloned()), tasks);
+    assert!(render::service(&world.state, world.service("db")).spec.labels.is_empty());
+    assert!(waits(&world));
+}
+
+#[test]
 fn a_service_waits_for_its_first_volume() {
     let mut world = database(volume(""));
     update_shown(&mut world, &[volume("data")]);

@@ -2,11 +2,15 @@
 
 use std::fmt;
 
+use access_core::stacks::Scope;
 use engine_node_api::encryption::{OPTION, PLUGIN, is_public};
+use machine_cluster::users::{Listed, Role, State};
 use machine_types::MachineName;
 use serde_json::{Value, json};
 
 use super::facts::Facts;
+use super::stacks::Owner;
+use super::volumes;
 
 /// The option with a network's VXLAN id, which the swarm assigns.
 const VXLAN_ID: &str = "com.docker.network.driver.overlay.vxlanid_list";
@@ -17,8 +21,12 @@ pub(super) enum Setting {
     Workers,
     Machines,
     Keys,
+    Volumes,
+    Updates,
+    Users,
     Encryption,
     Firewall,
+    Creator,
 }
 
 /// A change that the command makes.
@@ -30,6 +38,14 @@ pub(super) enum Step {
     OpenPrefixes(Vec<String>),
     /// Close all keys to workers' writes, except those below these prefixes.
     CloseKeys(Vec<String>),
+    /// Give a service the volume policy of a new one.
+    ProtectVolumes {
+        service: String,
+        risks: volumes::Risks,
+    },
+    UploadVolumes,
+    UpdateTwoManagers,
+    LimitUser(String, Scope),
     /// Remove the network with the id `old`, and create another from `request`.
     EncryptIngress {
         old: Option<String>,
@@ -47,8 +63,8 @@ pub(super) struct Plan {
     pub(super) left: Vec<(Setting, String)>,
 }
 
-/// Plans the hardening. Workers are to keep writing below `worker_prefixes`.
-pub(super) fn of(facts: &Facts, worker_prefixes: &[String]) -> Plan {
+/// Plans the hardening. Workers are to keep writing below `worker_prefixes`, and `owners` to keep their stacks.
+pub(super) fn of(facts: &Facts, worker_prefixes: &[String], owners: &[Owner]) -> Plan {
     let mut plan = Plan::default();
     if !facts.openings.is_empty() {
         plan.steps.push(Step::Confine(facts.openings.clone()));
@@ -72,14 +88,20 @@ pub(super) fn of(facts: &Facts, worker_prefixes: &[String]) -> Plan {
     if !facts.are_keys_closed {
         plan.steps.push(Step::CloseKeys(all));
     }
+    plan.add_volumes(facts);
+    if facts.has_stuck_managers {
+        plan.steps.push(Step::UpdateTwoManagers);
+    }
+    plan.add_users(facts, owners);
     plan.add_encryption(facts);
     plan.add_firewall(facts);
+    plan.add_creator(facts);
     plan
 }
 
 /// Returns the note of `status --cluster`, if the cluster lacks a setting that matters to it now.
 pub(in crate::commands) fn note(facts: &Facts, cluster: &MachineName) -> Option<String> {
-    let plan = of(facts, &[]);
+    let plan = of(facts, &[], &[]);
     let mut settings = Vec::new();
     for setting in plan.steps.iter().map(Step::setting).chain(plan.left.iter().map(|(setting, _)| *setting)) {
         let matters = facts.has_workers || !matches!(setting, Setting::Workers | Setting::Keys);
@@ -101,6 +123,58 @@ pub(super) fn is_plain(network: &Value) -> bool {
 }
 
 impl Plan {
+    fn add_volumes(&mut self, facts: &Facts) {
+        let mut steps = Vec::new();
+        for spec in facts.services.iter().map(|service| &service["Spec"]) {
+            let service = spec["Name"].as_str().unwrap_or_default().to_owned();
+            let risks = volumes::risks(spec, &facts.volume_notes);
+            if risks.has_moved {
+                let advice = format!(
+                    "{service} has left data on another machine, which `docker service ps {service}` names; move it back \
+                     with a constraint, or accept its present data with `--label-add rmachine.volumes=wait`"
+                );
+                self.left.push((Setting::Volumes, advice));
+            } else if risks.moves || risks.overlaps {
+                steps.push(Step::ProtectVolumes { service, risks });
+            }
+        }
+        steps.extend(facts.omits_volumes.then_some(Step::UploadVolumes));
+        if facts.older.is_empty() {
+            self.steps.extend(steps);
+        } else if !steps.is_empty() {
+            let advice = format!("upgrade {}, and run this command again", list(&facts.older));
+            self.left.push((Setting::Volumes, advice));
+        }
+    }
+
+    fn add_users(&mut self, facts: &Facts, owners: &[Owner]) {
+        for Listed { name, state, .. } in
+            facts.users.iter().filter(|it| it.role == Role::Deploy && it.scope.is_none())
+        {
+            if let Some(owner) = owners.iter().find(|owner| owner.user == *name) {
+                self.steps.push(Step::LimitUser(name.clone(), owner.scope(facts)));
+            } else if matches!(state, State::Active | State::Invited) {
+                let advice = format!(
+                    "{name} may change every stack, and read its secrets; name its own with `--stacks-of {name}=STACK`"
+                );
+                self.left.push((Setting::Users, advice));
+            }
+        }
+    }
+
+    /// The hand-over is no step, because it needs a safe place for the recovery key, and locks out the creator's clients.
+    fn add_creator(&mut self, facts: &Facts) {
+        let is_colleague = |it: &Listed| it.role == Role::Admin && it.state == State::Active && !it.reusable;
+        if facts.is_creator && facts.users.iter().any(is_colleague) {
+            let advice = format!(
+                "the other administrators cannot revoke this workstation's keys; exchange them for a login with \
+                 `rmachine cluster hand-over {} YOUR-NAME --recovery-key FILE`",
+                facts.cluster
+            );
+            self.left.push((Setting::Creator, advice));
+        }
+    }
+
     fn add_encryption(&mut self, facts: &Facts) {
         let ingress = facts.networks.iter().find(|network| network["Ingress"] == true);
         if let (None, Some(request)) = (ingress, &facts.next_ingress) {
@@ -195,6 +269,9 @@ impl Step {
             Self::Confine(_) => Setting::Workers,
             Self::MachineDefaults => Setting::Machines,
             Self::OpenPrefixes(_) | Self::CloseKeys(_) => Setting::Keys,
+            Self::ProtectVolumes { .. } | Self::UploadVolumes => Setting::Volumes,
+            Self::UpdateTwoManagers => Setting::Updates,
+            Self::LimitUser(..) => Setting::Users,
             Self::EncryptIngress { .. } => Setting::Encryption,
             Self::Firewall(_) => Setting::Firewall,
         }
@@ -213,6 +290,22 @@ impl fmt::Display for Step {
                 "refuse all writes of units on workers to the store; `--worker-prefix` keeps a prefix open",
             ),
             Self::CloseKeys(open) => write!(f, "refuse the writes of units on workers outside {}", list(open)),
+            Self::ProtectVolumes { service, risks } => {
+                let waiting = "wait for its volumes while their machine is down or drained";
+                let order = "update with stop-first, which its stack file must then use too";
+                let changes = [risks.moves.then_some(waiting), risks.overlaps.then_some(order)];
+                let changes = Vec::from_iter(changes.into_iter().flatten()).join(", and ");
+                write!(f, "make {service} {changes}; its tasks keep running")
+            }
+            Self::UploadVolumes => f.write_str(
+                "upload the volumes to the bucket too; each backup briefly pauses the containers of a changed volume",
+            ),
+            Self::UpdateTwoManagers => f.write_str(
+                "let the two managers update automatically; the store pauses while either of them restarts",
+            ),
+            Self::LimitUser(user, scope) => {
+                write!(f, "limit {user} to `{scope}`, and to images named after these stacks; its credential stays valid")
+            }
             Self::EncryptIngress { .. } => f.write_str(
                 "encrypt `ingress` and all new overlay networks, which then need 4790/udp between the machines",
             ),
@@ -267,30 +360,66 @@ mod tests {
     }
 
     #[test]
+    fn an_older_service_is_corrected_unless_it_has_left_its_data_or_a_machine_is_too_old() {
+        let mut facts = Facts {
+            services: ["db", "moved", "new"].map(|name| json!({ "Spec": { "Name": name } })).into(),
+            volume_notes: json!({ "db": "starts empty", "moved": "starts empty", "moved.1": "data stayed on b" }),
+            omits_volumes: true,
+            ..hardened()
+        };
+        let plan = of(&facts, &[], &[]);
+        let risks = volumes::Risks { moves: true, ..Default::default() };
+        assert_eq!(plan.steps, [Step::ProtectVolumes { service: "db".into(), risks }, Step::UploadVolumes]);
+        assert!(plan.left[0].1.starts_with("moved has left data"));
+        assert!(note(&facts, &name("prod")).unwrap().contains("(volumes)"));
+        facts.older.push(name("old"));
+        assert_eq!(of(&facts, &[], &[]).steps, []);
+    }
+
+    #[test]
+    fn users_without_stacks_and_a_creator_with_a_colleague_are_named() {
+        let user = |name: &str, role: &str, is_job: bool| {
+            let user =
+                json!({ "name": name, "role": role, "state": "active", "reusable": is_job, "validUntil": 0 });
+            serde_json::from_value::<Listed>(user).unwrap()
+        };
+        let users = vec![user("ci", "deploy", true), user("job", "admin", true)];
+        let mut facts = Facts { users, is_creator: true, ..hardened() };
+        assert!(note(&facts, &name("prod")).unwrap().contains("(users)"));
+        let plan = of(&facts, &[], &["ci=shop".parse().unwrap()]);
+        assert!(matches!(plan.steps[..], [Step::LimitUser(..)]) && plan.left.is_empty());
+        facts.users.push(user("ann", "admin", false));
+        assert!(note(&facts, &name("prod")).unwrap().contains("(users, creator)"));
+    }
+
+    #[test]
     fn prefixes_are_opened_once_and_before_the_keys_are_closed() {
         let prefixes = ["/a/".to_owned(), "/b/".to_owned()];
         let facts =
             Facts { are_keys_closed: false, open_prefixes: [prefixes[0].clone()].into(), ..hardened() };
         assert_eq!(
-            of(&facts, &prefixes).steps,
+            of(&facts, &prefixes, &[]).steps,
             [Step::OpenPrefixes(prefixes[1..].to_vec()), Step::CloseKeys(prefixes.to_vec())]
         );
-        assert_eq!(of(&Facts { open_prefixes: prefixes.clone().into(), ..hardened() }, &prefixes).steps, []);
+        assert_eq!(
+            of(&Facts { open_prefixes: prefixes.clone().into(), ..hardened() }, &prefixes, &[]).steps,
+            []
+        );
     }
 
     #[test]
     fn the_ingress_keeps_its_options_even_through_an_interruption() {
-        let plan = of(&with_plain_ingress(), &[]);
+        let plan = of(&with_plain_ingress(), &[], &[]);
         let [Step::EncryptIngress { old: Some(_), request }] = &plan.steps[..] else {
             panic!("{:?}", plan.steps)
         };
         assert_eq!(request["Options"], json!({ "encrypted": "", "com.docker.network.driver.mtu": "1400" }));
         let interrupted = Facts { next_ingress: Some(request.clone()), ..hardened() };
         assert_eq!(
-            of(&interrupted, &[]).steps,
+            of(&interrupted, &[], &[]).steps,
             [Step::EncryptIngress { old: None, request: request.clone() }]
         );
-        assert_eq!(of(&Facts { networks: vec![request.clone()], ..interrupted }, &[]).steps, []);
+        assert_eq!(of(&Facts { networks: vec![request.clone()], ..interrupted }, &[], &[]).steps, []);
     }
 
     #[test]
@@ -301,7 +430,7 @@ mod tests {
         let mut unable = with_plain_ingress();
         unable.nodes.push(json!({ "Description": { "Hostname": "old" } }));
         for (facts, culprit) in [(in_use, "ports of web"), (unable, "give old")] {
-            let plan = of(&facts, &[]);
+            let plan = of(&facts, &[], &[]);
             assert!(plan.steps.is_empty() && plan.left[0].1.contains(culprit), "{:?}", plan.left);
         }
         let mut chosen = with_plain_ingress();
@@ -313,10 +442,10 @@ mod tests {
     fn a_firewall_is_added_only_where_it_cannot_separate_the_members() {
         let without_firewall = vec![(name("a"), true), (name("b"), false)];
         let mut facts = Facts { without_firewall, addresses: vec![[192, 0, 2, 1].into()], ..hardened() };
-        let plan = of(&facts, &[]);
+        let plan = of(&facts, &[], &[]);
         assert_eq!(plan.steps, [Step::Firewall(vec![name("a")])]);
         assert!(plan.left[0].1.ends_with("created b"));
         facts.addresses.push([10, 0, 0, 2].into());
-        assert_eq!(of(&facts, &[]).steps, []);
+        assert_eq!(of(&facts, &[], &[]).steps, []);
     }
 }

@@ -23,21 +23,26 @@ objects["server_types"][1] = {"id": 1, "name": "cx23", "prices": [{"location": "
 
 
 def boot(server: Any) -> None:
-    name, public, private = (f"{prefix}{server['id']}" for prefix in ("host", "203.0.113.", "172.16.0."))
+    name, public = (f"{prefix}{server['id']}" for prefix in ("host", "203.0.113."))
     start_host(name, public, objects["ssh_keys"][server["ssh_keys"][0]]["public_key"].encode(), b"")
-    server.update(status="running", public_net={"ipv4": {"ip": public}})
+    server.update(status="running", public_net={"ipv4": {"ip": public}}, location=objects["locations"][1])
     if server["networks"]:
-        server["private_net"] = [{"ip": private}]
-        shell(
-            f"""ip link add {name} up mtu 1450 type veth peer name eth1 mtu 1450 netns {name}
-            ip address add 172.16.0.1 dev {name}; ip route add {private} dev {name}""",
-            "private",
-        )
-        shell(
-            f"""ip link set eth1 up; ip address add {private} dev eth1
-            ip route add 172.16.0.0/16 via 172.16.0.1 dev eth1 onlink""",
-            name,
-        )
+        attach(server)
+
+
+def attach(server: Any) -> None:
+    name, private = (f"{prefix}{server['id']}" for prefix in ("host", "172.16.0."))
+    server["private_net"] = [{"ip": private}]
+    shell(
+        f"""ip link add {name} up mtu 1450 type veth peer name eth1 mtu 1450 netns {name}
+        ip address add 172.16.0.1 dev {name}; ip route add {private} dev {name}""",
+        "private",
+    )
+    shell(
+        f"""ip link set eth1 up; ip address add {private} dev eth1
+        ip route add 172.16.0.0/16 via 172.16.0.1 dev eth1 onlink""",
+        name,
+    )
 
 
 def apply_firewalls(server: Any) -> None:
@@ -73,6 +78,11 @@ def respond(method: str, path: list[str], query: dict[str, str], body: Any) -> A
                 boot(body)
         case "POST", [number, "actions", "set_rules"]:
             items[int(number)].update(body)
+        case "POST", [number, "actions", "apply_to_resources"]:
+            for target in body["apply_to"]:
+                objects["servers"][target["server"]["id"]]["firewalls"].append({"firewall": int(number)})
+        case "POST", [number, "actions", "attach_to_network"]:
+            attach(items[int(number)])
         case "POST", [number, "actions", "poweron" | "poweroff" as action]:
             items[int(number)]["status"] = "running" if action == "poweron" else "off"
         case "DELETE", [number]:

@@ -61,3 +61,80 @@ fn a_cluster_is_closed_until_a_port_is_opened_and_follows_its_workstation() {
         prints(&format!("curl -sS $HCLOUD_ENDPOINT/{collection}"), &format!("{{\"{collection}\": []}}"));
     }
 }
+
+#[test]
+#[ignore = "needs root: `cargo xtask test` provides for it"]
+fn a_plain_cluster_is_hardened_while_it_serves() {
+    const HARDEN: &str =
+        "rmachine cluster harden prod --skip encryption --worker-prefix /services/ --stacks-of ci=shop";
+    let Some(cloud) = Cloud::start_with("hetzner.py") else { return };
+    cloud.add_tool("docker-current", "docker");
+    cloud.ok(&format!(
+        "rmachine create -d hetzner --hetzner-ssh-user ubuntu --engine-opt cgroup-parent={} --cluster prod \
+         --managers 1 a w",
+        cloud.cgroup()
+    ));
+    cloud.ok(&format!("rmachine ssh w '{IMPORT_BUSYBOX}'"));
+    cloud.eventually(
+        "rmachine ssh a docker service create -d --no-resolve-image --name shop_web --constraint node.hostname==w \
+         --label com.docker.stack.namespace=shop --mount src=shop_data,dst=/data -p 80:80 box busybox httpd -f -h /bin",
+    );
+    cloud.ok("rmachine ssh a docker service create -d --no-resolve-image --name other --replicas 0 box busybox true");
+    let is_served = "curl -sfI -m 5 $(rmachine ip a)/busybox";
+    cloud.eventually(is_served);
+    let container = cloud.ok("rmachine ssh w docker ps -q");
+    store_as_an_earlier_release(&cloud, "shop_web");
+    cloud.ok("rmachine -s job cluster login $(rmachine cluster user add prod ci --role deploy)");
+    let as_job = |command: &str| format!("eval \"$(rmachine -s job env --shell sh a)\"; {command}");
+    cloud.eventually(&as_job("docker service scale -d other=0"));
+    // The note names `encryption` too if this computer's kernel lacks WireGuard.
+    cloud.eventually(
+        "rmachine status --cluster prod 2>&1 | grep 'safer settings exist (keys, volumes, .*firewall.*users'",
+    );
+    // 28 is curl's exit code for a timeout.
+    let is_dropped = || cloud.ok("curl -so /dev/null -m 2 $(rmachine ip a):2380 || echo $?") == "28";
+    let put =
+        |key: &str| format!(r#"rmachine ssh w "sudo sh -ac '. /etc/environment; etcdctl put {key} w'""#);
+
+    let plan = cloud.ok(&format!("{HARDEN} --dry-run"));
+    for line in [
+        "keys: refuse the writes of units on workers outside /services/",
+        "volumes: make shop_web wait for its volumes",
+        "users: limit ci to `--stack shop --port 80`",
+        "firewall: put a, w behind a firewall",
+        "the engine, 80/tcp, 2379/tcp",
+    ] {
+        assert!(plan.contains(line), "{plan}");
+    }
+    cloud.prints(HARDEN, "firewall: not without `--yes`");
+    assert!(!is_dropped());
+    cloud.ok(&put("/config/a"));
+
+    cloud.ok(&format!("{HARDEN} --yes"));
+    assert!(is_dropped());
+    cloud.eventually(is_served);
+    cloud.ok(&put("/services/web"));
+    cloud.prints(&format!("! {}", put("/config/a")), "--worker-prefix");
+    cloud.prints(HARDEN, "is hardened already");
+    cloud.eventually("rmachine status --cluster prod");
+    assert_eq!(cloud.ok("rmachine ssh w docker ps -q"), container);
+    cloud.eventually(&as_job("docker service scale -d shop_web=1"));
+    cloud.prints(&as_job("! docker service scale -d other=0"), "a credential for the stack shop");
+
+    cloud.ok("rmachine -s second cluster login $(rmachine cluster user add prod ops --role admin)");
+    cloud.prints(&format!("{HARDEN} --dry-run"), "`rmachine cluster hand-over prod YOUR-NAME");
+}
+
+/// Removes the labels with which the store records the default volume policy. No request can do that.
+fn store_as_an_earlier_release(cloud: &Cloud, service: &str) {
+    let id = cloud.ok(&format!("rmachine ssh a docker service inspect -f '{{{{.ID}}}}' {service}"));
+    let key = format!("/_rmachine/swarm/state/service/{id}");
+    let stored = cloud.ok(&format!("rmachine kvctl get {key} --print-value-only"));
+    let mut record: serde_json::Value = serde_json::from_str(&stored).unwrap();
+    record["spec"]["Labels"]
+        .as_object_mut()
+        .unwrap()
+        .retain(|label, _| !label.starts_with("rmachine.volumes"));
+    std::fs::write(cloud.path("home/record"), record.to_string()).unwrap();
+    cloud.ok(&format!("rmachine kvctl put {key} \"$(cat record)\""));
+}
