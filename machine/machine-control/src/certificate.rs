@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use machine_pki::Certificate;
 use machine_ssh::{CopyError, Session};
+use rustls::pki_types::ServerName;
 use scaled_timeout::scaled;
 use time::OffsetDateTime;
 
@@ -43,6 +44,19 @@ pub fn lacks_names(machine: &Machine) -> bool {
     !machine.driver.has_own_engine()
         && Certificate::read(&read("server.pem"), &read("ca.pem"))
             .is_ok_and(|cert| !cert.covers(&certificate_names(machine)))
+}
+
+/// Returns the name by which the engine's certificate differs from those of other machines. An address does not, since
+/// one CA signs all engines and an address can pass to another machine. Returns `None` if rmachine has not issued the
+/// certificate.
+pub fn engine_name(machine: &Machine) -> Option<ServerName<'static>> {
+    if machine.driver.has_own_engine() {
+        return None;
+    }
+    let read = |file: &str| std::fs::read_to_string(machine.place.dir.join(file)).ok();
+    let name = machine.record.name.host_name();
+    let certificate = Certificate::read(&read("server.pem")?, &read("ca.pem")?).ok()?;
+    if certificate.covers(std::slice::from_ref(&name)) { name.try_into().ok() } else { None }
 }
 
 /// Copies keys and settings to the machine. The keys are renewed first if they are due or `renew` is set.

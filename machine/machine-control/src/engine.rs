@@ -9,11 +9,14 @@ use std::{io, thread};
 use blocking_http::TcpConnection;
 use engine_client::UnexpectedStatus;
 use net_transport::tls::ServerCheck;
+use rustls::client::verify_server_name;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
+use rustls::server::ParsedCertificate;
 use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
 use scaled_timeout::scaled;
 
+use crate::certificate;
 use crate::context::Context;
 use crate::failure::{Failure, FailureKind, chain};
 use crate::machine::{Machine, READY_LIMIT};
@@ -29,10 +32,12 @@ const CLOCK_HINT: &str =
 
 /// Asks the engine at `tcp://HOST:PORT` for `path` and returns the body of its answer.
 pub fn get(url: &str, keys: &Path, path: &str, limit: Duration) -> Result<Vec<u8>, Failure> {
-    let address =
-        host_and_port(url).ok_or_else(|| Failure::new(format!("`{url}` has no numeric address and port")))?;
-    request(address, client_config(keys)?, path, Instant::now() + limit)
-        .map_err(|error| request_failure(url, error))
+    request(url, keys, None, path, limit)
+}
+
+/// Checks that an engine answers at `url`, and that it is this machine's.
+pub fn ping(machine: &Machine, url: &str, limit: Duration) -> Result<(), Failure> {
+    request(url, &machine.place.dir, certificate::engine_name(machine), "/_ping", limit).map(drop)
 }
 
 /// Classifies the error of a request. Certificate errors are matched by rustls' text, because a relay passes on only
@@ -94,14 +99,34 @@ pub fn server_certificate(at: &str, keys: &Path, limit: Duration) -> Option<Cert
     stream.conn.peer_certificates()?.first().cloned()
 }
 
+/// Sends a GET. The server's certificate must have `name`, in addition to the URL's host.
 fn request(
-    (host, port): (&str, u16),
-    config: ClientConfig,
+    url: &str,
+    keys: &Path,
+    name: Option<ServerName<'_>>,
     path: &str,
-    deadline: Instant,
-) -> io::Result<Vec<u8>> {
-    let stream = connect((host, port), config, deadline)?;
-    engine_client::blocking_get(stream, &format!("{host}:{port}"), path, MAX_RESPONSE)
+    limit: Duration,
+) -> Result<Vec<u8>, Failure> {
+    let (host, port) =
+        host_and_port(url).ok_or_else(|| Failure::new(format!("`{url}` has no numeric address and port")))?;
+    let failed = |error| request_failure(url, error);
+    let mut stream = connect((host, port), client_config(keys)?, Instant::now() + limit).map_err(failed)?;
+    if let Some(name) = name {
+        stream.conn.complete_io(&mut stream.sock).map_err(failed)?;
+        if !stream.conn.peer_certificates().and_then(<[_]>::first).is_some_and(|it| has_name(it, &name)) {
+            let name = name.to_str();
+            return Err(Failure::new(format!("the engine at {url} has another machine's certificate"))
+                .hint(format!(
+                    "if `{name}` has a new address, run `rmachine relocate {name}=ADDRESS`; after a rename, restart it"
+                ))
+                .with_kind(FailureKind::Certificate));
+        }
+    }
+    engine_client::blocking_get(stream, &format!("{host}:{port}"), path, MAX_RESPONSE).map_err(failed)
+}
+
+fn has_name(certificate: &CertificateDer<'_>, name: &ServerName<'_>) -> bool {
+    ParsedCertificate::try_from(certificate).and_then(|parsed| verify_server_name(&parsed, name)).is_ok()
 }
 
 fn connect(
@@ -155,6 +180,16 @@ fn accepts_connections(url: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_name_tells_two_machines_at_one_address_apart() {
+        let now = time::OffsetDateTime::now_utc();
+        let ca = machine_pki::authority("test", now).unwrap();
+        let pair = machine_pki::server(&ca, "test", &["b".into(), "192.0.2.1".into()], now).unwrap();
+        let certificate = CertificateDer::from_pem_slice(pair.cert.as_bytes()).unwrap();
+        let found = ["192.0.2.1", "b", "a"].map(|name| has_name(&certificate, &name.try_into().unwrap()));
+        assert_eq!(found, [true, true, false]);
+    }
 
     #[test]
     fn urls_are_taken_apart() {

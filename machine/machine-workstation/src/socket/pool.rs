@@ -7,10 +7,10 @@ use std::time::{Duration, SystemTime};
 
 use futures_util::FutureExt as _;
 use machine_control::context::Context;
-use machine_control::engine;
 use machine_control::failure::Failure;
 use machine_control::keys::renew_client_copy;
 use machine_control::machine::Machine;
+use machine_control::{certificate, engine};
 use machine_types::MachineName;
 use net_transport::{Stream, dial};
 use rustls::ClientConfig;
@@ -173,9 +173,10 @@ impl Endpoint {
         let (host, port) = engine::host_and_port(&url).ok_or_else(invalid)?;
         let host = host.trim_matches(['[', ']']);
         renew_client_copy(context, &machine.place.dir);
+        let name = certificate::engine_name(&machine).or_else(|| host.to_owned().try_into().ok());
         Ok(Self {
             address: engine::socket_address(host, port)?,
-            name: ServerName::try_from(host.to_owned()).map_err(|_| invalid())?,
+            name: name.ok_or_else(invalid)?,
             tls: Arc::new(engine::client_config(&machine.place.dir)?),
         })
     }

@@ -77,8 +77,7 @@ pub(crate) fn reach_at(context: &Context, machine: &Machine, url: String) -> Res
     moved::follow(context, machine)?;
     renew_client_copy(context, &machine.place.dir);
     // Check the connection even if the engine is not ours, because the output that follows is passed to `eval`.
-    engine::get(&url, &machine.place.dir, "/_ping", LIMIT)
-        .map_err(|failure| unusable(machine, &url, &failure))?;
+    engine::ping(machine, &url, LIMIT).map_err(|failure| unusable(machine, &url, &failure))?;
     if let Err(failure) = ports::ensure(context, machine) {
         eprintln!("warning: {}", failure.message);
     }
