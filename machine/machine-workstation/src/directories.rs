@@ -3,6 +3,7 @@
 
 mod channel;
 mod client;
+pub mod inherited;
 mod serial;
 mod server;
 
@@ -166,8 +167,9 @@ pub(crate) fn share(
     let all = machine.driver.directories();
     // Replace shares only with virtiofs. A container keeps access to a replaced virtiofs share, but would lose a share
     // that uses a serial port.
-    let replaces =
-        |new: &Directory, old: &Directory| has_server && old.is_on_demand() && new.includes(old, &closed);
+    let replaces = |new: &Directory, old: &Directory| {
+        has_server && old.is_on_demand() && !inherited::is_marked(&machine, old) && new.includes(old, &closed)
+    };
     let new = directory::on_demand(&all, source, read_only, machine.driver.login_user(), replaces);
     let replaced: Vec<_> = all.into_iter().filter(|old| replaces(&new, old)).collect();
     let target = new.target.clone();
@@ -202,14 +204,15 @@ pub fn attach(
     let all = machine.driver.directories();
     let closed = closed(context.store.root());
     let old = all.iter().find(|old| old.target == wanted.target);
+    let has_fixed_mode = |old: &Directory| !old.is_on_demand() && !inherited::is_marked(machine, old);
     if let Some(old) = old
-        && (old.source != wanted.source || (old.read_only != wanted.read_only && !old.is_on_demand()))
+        && (old.source != wanted.source || (old.read_only != wanted.read_only && has_fixed_mode(old)))
     {
         let source = old.source.display();
         return Err(Failure::new(format!("{} on machine `{name}` is {source} already", old.target))
             .hint(format!("take it away first: `rmachine mount -u {source} {name}`")));
     }
-    let named = old.filter(|old| !old.is_on_demand());
+    let named = old.filter(|old| !old.is_on_demand() && old.read_only == wanted.read_only);
     let power = machine.state(STATE_LIMIT)?;
     if power == machine_types::State::Paused {
         return Err(paused(&name));
@@ -218,6 +221,7 @@ pub fn attach(
     let has_server = has_server(context, machine, observer)?;
     let change = Change { context, observer, has_server, is_on };
     if let Some(old) = named {
+        inherited::unmark(machine, old.number);
         let was_mounted = !is_on || state(machine, old.number) == State::Mounted;
         change.restore(machine, old.clone())?;
         return Ok(if was_mounted { Attached::Already } else { Attached::Mounted });
@@ -242,6 +246,7 @@ pub fn detach(
 ) -> Result<(), Failure> {
     machine
         .drive(context, observer, READY_LIMIT, |driver, session| driver.remove_directory(session, number))?;
+    inherited::unmark(machine, number);
     // If no server is running, nothing is being served, and the next server reads the updated record.
     let _ = client::query(&machine.place, &Request::sync(&machine.place, number));
     Ok(())
@@ -313,6 +318,7 @@ impl Change<'_> {
             }
             Ok(())
         })?;
+        remove.iter().for_each(|share| inherited::unmark(machine, share.number));
         Ok(added)
     }
 

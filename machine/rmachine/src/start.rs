@@ -64,6 +64,7 @@ pub(crate) fn bring_up_with(
         keys::renew(context, machine, false)?;
     }
     wait_for_answer(context, machine, limit)?;
+    failure::warn(directories::inherited::review(context, machine, observer));
     failure::warn(socket::restart(context, machine));
     if let Err(failure) = ports::launch(context, machine) {
         observer.notice(Event::Warning(failure.message));

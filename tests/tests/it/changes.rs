@@ -58,7 +58,18 @@ fn a_machine_grows_goes_back_in_time_and_moves_to_another_workstation() -> Resul
     })?;
 
     // A copy is another machine with the same data.
+    let database = tempfile::tempdir()?;
+    let database = database.path().to_string_lossy();
+    here.rmachine(&["mount", &format!("{database}:/mnt/database"), "web"])?;
+    here.rmachine(&["mount", &format!("{shared}:/mnt/spare"), "web"])?;
+    here.as_root("web", "docker volume create -o type=none -o o=bind -o device=/mnt/database db && sync")?;
     here.rmachine(&["clone", "--start", "web", "copy"])?;
+    here.as_root("copy", "touch /mnt/spare/file && ! touch /mnt/database/file")?;
+    here.rmachine(&["mount", &format!("{database}:/mnt/database"), "copy"])?;
+    here.as_root("copy", "touch /mnt/database/file")?;
+    for directory in [&database, &shared] {
+        here.rmachine(&["mount", "-u", "-f", directory, "web"])?;
+    }
     let web = facts(&here, "web")?;
     let copy = facts(&here, "copy")?;
     ensure!(web[0] == copy[0] && web[1..].iter().zip(&copy[1..]).all(|(a, b)| a != b), "{web:?} {copy:?}");

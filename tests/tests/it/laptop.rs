@@ -45,11 +45,8 @@ fn a_shutdown_loses_nothing_and_the_next_docker_command_starts_the_machine() -> 
     ensure!(here.sh("docker run --rm -v data:/data app cat /data/f")? == "row\nstopped\n");
     here.sh("rmachine stop dev")?;
     fails_with(&here, "docker ps", "rmachine start dev")?;
-    here.sh("touch out/PG_VERSION")?;
-    fails_with(&here, "rmachine clone dev two", "/out holds a database")?;
-    here.sh("rm out/PG_VERSION")?;
-    let cloned = here.sh("rmachine clone dev two 2>&1; rmachine mount -u ~/out two; rmachine rm -y two")?;
-    ensure!(cloned.contains("/out is shared, not copied"), "{cloned}");
+    let shares = here.sh("rmachine clone dev two; rmachine mount two; rmachine rm -y two >&2")?;
+    ensure!(shares.contains(" read ") && !shares.contains(" write "), "{shares}");
     ensure!(here.sh("grep -rl at-login .config >&2; rmachine rm -y dev; find .config ! -type d")?.is_empty());
     Ok(())
 }

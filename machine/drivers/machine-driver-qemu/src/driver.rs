@@ -607,7 +607,10 @@ impl Driver for QemuDriver {
     }
 
     fn copied(&self, name: &MachineName, id: Uuid) -> Result<Value, DriverError> {
-        Ok(self.with_config(resources::copied(&self.config, name, id)).data())
+        let mut copy = self.with_config(resources::copied(&self.config, name, id));
+        // The copy starts the original's containers, which must not write to the same files.
+        copy.options.directories.iter_mut().for_each(|share| share.read_only = true);
+        Ok(copy.data())
     }
 }
 

@@ -1,7 +1,5 @@
 //! `rmachine clone`: creates a machine with a copy of another machine's data and a new identity.
 
-mod databases;
-
 use std::process::ExitCode;
 
 use clap::Args;
@@ -13,12 +11,13 @@ use machine_control::progress::Printer;
 use machine_control::{identity, ignition};
 use machine_store::Draft;
 use machine_types::{MachineName, Record};
+use machine_workstation::directories::inherited;
 use machine_workstation::{settings, sleep};
 use uuid::Uuid;
 
 use crate::commands::power::start_all;
 use crate::commands::rename::{in_directory_of, refuse_taken};
-use crate::commands::snapshot::{copy_disk, now, refuse_member, shares};
+use crate::commands::snapshot::{copy_disk, now, refuse_member};
 
 /// Arguments of `clone`.
 #[derive(Debug, Args)]
@@ -30,14 +29,11 @@ pub(crate) struct Clone {
     /// Start the copy
     #[arg(long)]
     start: bool,
-    /// Share a directory with the copy even if it holds a database
-    #[arg(long)]
-    share_databases: bool,
 }
 
 pub(crate) fn run(context: &Context, args: &Clone) -> Result<ExitCode, Failure> {
     let new = &args.new;
-    copy(context, &known(&args.name)?, args)?;
+    copy(context, &known(&args.name)?, new)?;
     if args.start {
         return start_all(context, std::slice::from_ref(new), READY_LIMIT);
     }
@@ -45,8 +41,7 @@ pub(crate) fn run(context: &Context, args: &Clone) -> Result<ExitCode, Failure> 
     Ok(ExitCode::SUCCESS)
 }
 
-fn copy(context: &Context, name: &MachineName, args: &Clone) -> Result<(), Failure> {
-    let new = &args.new;
+fn copy(context: &Context, name: &MachineName, new: &MachineName) -> Result<(), Failure> {
     refuse_taken(context, new)?;
     let (mut source, _lock) = locked(context, name)?;
     let _new_lock = context.lock(new)?;
@@ -55,9 +50,6 @@ fn copy(context: &Context, name: &MachineName, args: &Clone) -> Result<(), Failu
     let driver = source.driver.copied(new, id)?;
     refuse_unfinished(&source)?;
     refuse_member(&source, "a second one like it")?;
-    if !args.share_databases {
-        refuse_shared_database(&source, new)?;
-    }
     identity::require(context, &source)?;
     let printer = Printer::new(new);
     context.store.sweep();
@@ -65,34 +57,13 @@ fn copy(context: &Context, name: &MachineName, args: &Clone) -> Result<(), Failu
     printer.step(&format!("copying the disk of {name}"));
     copy_disk(context, &mut source, &printer, &draft.path().join(machine_core::files::DISK))?;
     settings::Sharing::of(&source.place.dir).save(draft.path())?;
+    inherited::mark(&source, draft.path())?;
     if let Some(delay) = sleep::recorded(&source.place.dir) {
         sleep::save(draft.path(), delay)?;
     }
     let record = Record { id, driver, created: now(), ..source.record.clone() };
     settle(context, in_directory_of(record, new), draft, ignition::stored(&source)?.as_ref())?;
     printer.step(&format!("is a copy of {name}"));
-    let consequence = format!(
-        "the containers of both machines write there. With a database there, run only one of them, or remove the \
-         share: `rmachine mount -u DIR {new}`"
-    );
-    shares::warn_of_uncopied(&source, &printer, &consequence);
-    Ok(())
-}
-
-fn refuse_shared_database(source: &Machine, new: &MachineName) -> Result<(), Failure> {
-    let name = &source.record.name;
-    for share in source.driver.directories().iter().filter(|share| !share.read_only) {
-        let Some(database) = databases::find(&share.source) else { continue };
-        return Err(Failure::new(format!(
-            "{} holds a database, which `{name}` and `{new}` would corrupt if both ran it",
-            database.display()
-        ))
-        .hint(format!(
-            "add `--share-databases`; then run only one of them, or remove the copy's share before you start it: \
-             `rmachine mount -u {} {new}`",
-            share.source.display()
-        )));
-    }
     Ok(())
 }
 

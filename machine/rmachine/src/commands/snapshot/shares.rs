@@ -27,7 +27,7 @@ pub(super) fn warn_of_missing(machine: &Machine, disk: &Path) {
 
 /// Warns once about the shares that containers write to, because a copy of the machine's disk does not include their
 /// data.
-pub(crate) fn warn_of_uncopied(machine: &Machine, printer: &Printer, consequence: &str) {
+pub(super) fn warn_of_uncopied(machine: &Machine, printer: &Printer, consequence: &str) {
     let writable = machine.driver.directories().into_iter().filter(|share| !share.read_only);
     let paths: Vec<_> = writable.map(|share| share.source.display().to_string()).collect();
     let verb = match paths.len() {
