@@ -3,7 +3,7 @@
 //! The record is stored in kv beside the machines' certificates: workers cannot read it, a restore does not roll it
 //! back, and every manager's fleetd turns the revocations into its member's CRL. It holds no private key.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use fleet_join::Issued;
 use machine_control::context::Context;
@@ -16,6 +16,7 @@ use serde::{Deserialize, Serialize};
 use swarm_node::cluster::Cluster;
 use time::{Duration, OffsetDateTime};
 
+use crate::keyring::Keyring;
 use crate::kv::Kv;
 
 /// The file in the cluster's directory that lists the certificates which this workstation knows to be revoked.
@@ -156,6 +157,23 @@ impl<'a> Applications<'a> {
         Ok(machine_store::write_atomic(&file, serde_json::json!(all).to_string().as_bytes(), 0o600)?)
     }
 
+    /// Returns the contents of these swarm secrets, by their ids. Docker's API never shows them.
+    pub fn read_secrets(&self, ids: &[&str]) -> Result<BTreeMap<String, Vec<u8>>, Failure> {
+        let authority = Keyring::of(self.context, self.cluster)?.present;
+        self.call(async |store| {
+            let mut contents = BTreeMap::new();
+            let Some(record) = store.record().await? else { return Ok(contents) };
+            let key = record.data_key(&authority)?;
+            for id in ids {
+                if let Some(sealed) = store.client().get(swarm_store::keys::data(id)).await? {
+                    // A secret that cannot be opened is of no use to a service either.
+                    contents.extend(key.open(id, &sealed.value).ok().map(|plain| ((*id).to_owned(), plain)));
+                }
+            }
+            Ok(contents)
+        })
+    }
+
     /// Returns the certificate problems for `status`. An unreachable store is not included, since `status` reports that
     /// itself.
     pub fn problems(&self) -> Vec<String> {
@@ -195,9 +213,9 @@ fn problems(cluster: &MachineName, listed: &[(Record, State)]) -> Vec<String> {
     let applications = listed.chunk_by(|(a, _), (b, _)| a.name == b.name);
     let lacking = applications.filter(|all| all.iter().all(|(_, state)| *state != State::Valid));
     let newest = lacking.filter_map(|all| all.iter().rfind(|(_, state)| *state != State::Revoked));
-    let problem = |(Record { name, prefix, .. }, state): &(Record, State)| {
+    let problem = |(Record { name, .. }, state): &(Record, State)| {
         format!(
-            "the certificate of application `{name}` is {}: `rmachine cluster cert issue {cluster} {name} --prefix {prefix}`, \
+            "the certificate of application `{name}` is {}: `rmachine cluster cert renew {cluster} {name}`, \
              or `rmachine cluster cert revoke {cluster} {name}`",
             state.as_str()
         )

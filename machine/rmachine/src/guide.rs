@@ -152,6 +152,7 @@ pub(crate) const EXAMPLES: &[(&str, &str)] = &[
     (
         "cluster cert",
         "rmachine cluster cert issue demo db --prefix /service/db/
+         rmachine cluster cert renew demo db
          rmachine cluster cert revoke demo db",
     ),
     (

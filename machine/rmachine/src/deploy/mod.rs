@@ -19,6 +19,7 @@ mod progress;
 pub(crate) mod project;
 pub(crate) mod record;
 mod rollout;
+pub(crate) mod secrets;
 pub(crate) mod swarm;
 mod undo;
 pub(crate) mod volumes;

@@ -1,6 +1,7 @@
 //! `rmachine cluster cert`: manages certificates that give applications access to one key prefix of a cluster's store.
 
 mod issue;
+mod renew;
 
 use std::process::ExitCode;
 
@@ -27,6 +28,10 @@ pub(super) struct Cert {
 enum Action {
     /// Issue a certificate for access to one key prefix
     Issue(issue::Issue),
+    /// Replace a certificate in its swarm secret, and revoke the old one
+    ///
+    /// The secret keeps its name. Each service that uses it is updated twice.
+    Renew(renew::Renew),
     /// List the certificates of applications
     Ls {
         /// Name of the cluster
@@ -47,6 +52,7 @@ enum Action {
 
 pub(super) fn run(context: &Context, Cert { action }: &Cert) -> Result<ExitCode, Failure> {
     let (Action::Issue(issue::Issue { cluster, .. })
+    | Action::Renew(renew::Renew { cluster, .. })
     | Action::Ls { cluster, .. }
     | Action::Revoke { cluster, .. }) = action;
     moved::follow_cluster(context, cluster);
@@ -58,6 +64,7 @@ pub(super) fn run(context: &Context, Cert { action }: &Cert) -> Result<ExitCode,
     let applications = Applications::new(context, cluster, member);
     match action {
         Action::Issue(args) => issue::issue(&applications, &observation, args)?,
+        Action::Renew(args) => renew::renew(&applications, &observation, args)?,
         Action::Ls { format, .. } => list(&applications, format.is_some())?,
         Action::Revoke { which, .. } => revoke(&applications, which)?,
     }

@@ -23,6 +23,8 @@ use time::OffsetDateTime;
 
 const PROBE_TIMEOUT: Duration = Duration::from_secs(20);
 const FILES: [&str; 4] = ["endpoints", "cert.pem", "ca.pem", "key.pem"];
+/// The start of the one file that has all of [`FILES`]. Readers of PEM skip the text before the first block.
+pub(super) const BUNDLE_START: &str = "Endpoints: ";
 
 /// Flags of `cluster cert issue`.
 #[derive(Debug, Args)]
@@ -31,16 +33,16 @@ pub(super) struct Issue {
     pub(super) cluster: MachineName,
     /// Name of the application
     #[arg(value_parser = application_name)]
-    name: String,
+    pub(super) name: String,
     /// Key prefix that the application can read and write, such as /service/db/
     #[arg(long)]
-    prefix: ApplicationPrefix,
+    pub(super) prefix: ApplicationPrefix,
     /// Days until the certificate expires
     #[arg(long, default_value_t = 365, value_parser = clap::value_parser!(u16).range(1..=3650))]
-    days: u16,
+    pub(super) days: u16,
     /// Directory to write cert.pem, key.pem, ca.pem and endpoints to
     #[arg(long, short, value_name = "DIR")]
-    output: Option<PathBuf>,
+    pub(super) output: Option<PathBuf>,
 }
 
 fn application_name(text: &str) -> Result<String, &'static str> {
@@ -60,6 +62,24 @@ pub(super) fn issue(
             Failure::new(format!("{} already exists", file.display())).hint("choose another directory")
         );
     }
+    let texts = create(applications, observation, args)?;
+    match &args.output {
+        Some(dir) => {
+            for (file, text) in FILES.iter().zip(texts) {
+                machine_store::write_atomic(&dir.join(file), text.as_bytes(), 0o600)?;
+            }
+        }
+        None => put!("{BUNDLE_START}{}", texts.concat()),
+    }
+    Ok(())
+}
+
+/// Issues and records a certificate, and returns the contents of [`FILES`].
+pub(super) fn create(
+    applications: &Applications<'_>,
+    observation: &Observation,
+    args: &Issue,
+) -> Result<[String; 4], Failure> {
     let authority = machine_cluster::keys::authority_pair(applications.context, &args.cluster)?;
     let ca = authority.cert;
     let (pair, issued, tls) = sign(&ca, &authority.key, args)
@@ -73,20 +93,9 @@ pub(super) fn issue(
             .map_err(|error| Failure::because(format!("could not create {}", dir.display()), &error))?;
     }
     applications.add(&record)?;
-
-    let texts = [endpoints.as_str(), &record.certificate, &ca, &pair.key];
-    match &args.output {
-        Some(dir) => {
-            for (file, text) in FILES.iter().zip(texts) {
-                machine_store::write_atomic(&dir.join(file), text.as_bytes(), 0o600)?;
-            }
-        }
-        // Readers of PEM skip the text before the first block.
-        None => put!("Endpoints: {}", texts.concat()),
-    }
     let expires = (OffsetDateTime::now_utc() + time::Duration::days(args.days.into())).date();
     eprintln!("certificate {} opens `{}` until {expires}", record.issued.serial, record.prefix);
-    Ok(())
+    Ok([endpoints, record.certificate, ca, pair.key])
 }
 
 /// Issues a certificate. Returns the certificate with its key, its serial number, and TLS settings for a client that

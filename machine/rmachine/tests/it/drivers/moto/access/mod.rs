@@ -102,6 +102,28 @@ fn a_recovery_that_loses_a_revocation_is_corrected_by_the_workstation_that_made_
     assert_eq!(cloud.ok(&format!("rmachine kvctl del {revoked}")), "1");
     cloud.prints("rmachine status --cluster prod", "had lost the revocation of `db`");
     assert_ne!(cloud.ok(&format!("rmachine kvctl get {revoked}")), "");
+    a_renewal_replaces_the_secret(&cloud);
+}
+
+fn a_renewal_replaces_the_secret(cloud: &Cloud) {
+    cloud.prints("! rmachine cluster cert renew prod db", "no swarm secret has a certificate of `db`");
+    cloud.ok(&format!(
+        "rmachine cluster cert issue prod app --prefix /app/ --days 7 > old.pem
+         rmachine ssh a docker secret create store - < old.pem
+         rmachine ssh a '{}'
+         rmachine ssh a docker service create -d --no-resolve-image --name app --secret store --stop-grace-period 1s \
+             box busybox sleep 1h",
+        super::IMPORT_BUSYBOX
+    ));
+    let read = "rmachine ssh a 'docker exec $(docker ps -qf name=app) busybox cat /run/secrets/store'";
+    cloud.eventually(&format!("{read} | cmp - old.pem"));
+    cloud.prints("rmachine cluster cert renew prod app", "of `app` is revoked");
+    cloud.ok(&format!("{read} > new.pem; grep -q 'PRIVATE KEY' new.pem; ! cmp -s new.pem old.pem"));
+    assert_eq!(cloud.ok("rmachine ssh a docker secret ls | awk 'NR > 1 { print $2 }'"), "store");
+    assert_eq!(
+        cloud.ok("rmachine cluster cert ls prod | awk '$1 == \"app\" { print $NF }'"),
+        "revoked\nvalid"
+    );
 }
 
 #[test]
