@@ -9,7 +9,7 @@
 //! | taking a machine out of service | [`outage`], [`restart_lock`], [`upgrades`] |
 //! | several workstations | [`roster`], [`turn`], [`unfinished`] |
 //! | state | [`quorum`], [`health`], [`liveness`], [`roles`] |
-//! | certificates | [`keys`], [`authority`], [`applications`], [`hardening`], [`rotation`] |
+//! | certificates | [`keys`], [`authority`], [`applications`], [`expired_workers`], [`hardening`], [`rotation`] |
 //! | network | [`switch`], [`routing`], [`firewall`], [`ports`], [`addresses`], [`moved`] |
 //! | disasters | [`backup`], [`backups`], [`restore`], [`recover`], [`detached`] |
 //! | who has access | [`users`] |
@@ -30,6 +30,7 @@ mod connection;
 pub mod daemons;
 pub mod detached;
 pub mod discovery;
+pub mod expired_workers;
 pub mod firewall;
 pub mod former_members;
 pub mod hardening;

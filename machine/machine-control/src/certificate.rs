@@ -4,21 +4,29 @@
 use std::time::Duration;
 
 use machine_pki::Certificate;
+use machine_provision::is_from_docker_machine;
 use machine_ssh::{CopyError, Session};
+use machine_types::{MachineName, State};
 use rustls::pki_types::ServerName;
 use scaled_timeout::scaled;
 use time::OffsetDateTime;
 
 use crate::context::Context;
+use crate::engine::wait_until_reachable;
 use crate::failure::Failure;
 use crate::ignition;
-use crate::keys::{own_keys, server_pair, store_keys};
+use crate::keys::{organization, own_keys, pki, renew_client_copy, server_pair, store_keys, write_pair};
 use crate::machine::Machine;
 use crate::progress::Silent;
-use crate::ssh::{ssh_failure, target};
+use crate::ssh::{shell, ssh_failure, target};
 use crate::tasks::runtime;
 
 const RESTART_LIMIT: Duration = Duration::from_secs(60);
+const STATE_LIMIT: Duration = Duration::from_secs(5);
+/// The command that prints the engine's unit, if it is our engine and its containers outlast a restart.
+const RESTARTABLE_UNIT: &str = "if grep -qs '\"live-restore\" *: *false' /etc/docker/daemon.json /etc/docker/rmachine.json; then true; \
+     elif test -e /etc/systemd/system/rmachine-engine.service; then echo rmachine-engine.service; \
+     elif test -x /usr/bin/engined; then echo docker.service; fi";
 
 /// Returns whether the machine's certificate should be replaced: less than a third of its life is left.
 pub fn is_due(machine: &Machine) -> bool {
@@ -26,6 +34,53 @@ pub fn is_due(machine: &Machine) -> bool {
     !machine.driver.has_own_engine()
         && Certificate::read(&read("server.pem"), &read("ca.pem"))
             .is_ok_and(|cert| cert.is_old(OffsetDateTime::now_utc()))
+}
+
+/// Renews the certificate of a running machine's engine if that [is due](is_due), and changes nothing else there. A machine
+/// that another command has locked is skipped. Failures are printed as warnings.
+pub fn renew_if_due(context: &Context, name: &MachineName) {
+    let due = || {
+        let machine = Machine::load(context, name).ok()?;
+        let is_ours = machine.record.is_complete() && !is_from_docker_machine(&machine.place);
+        (is_ours && is_due(&machine)).then_some(machine)
+    };
+    if due().is_some()
+        && let Ok(_lock) = context.store.lock_machine(name, Duration::ZERO, &|| false)
+        && let Some(machine) = due()
+        && machine.state(STATE_LIMIT).is_ok_and(|state| state == State::Running)
+        && let Err(failure) = renew_in_place(context, &machine)
+    {
+        eprintln!("warning: the certificate of `{name}` is due, and was not renewed: {}", failure.message);
+        eprintln!("hint: `rmachine regenerate-certs {name}` replaces it");
+    }
+}
+
+fn renew_in_place(context: &Context, machine: &Machine) -> Result<(), Failure> {
+    let dir = &machine.place.dir;
+    let (ca, _) = store_keys(context)?;
+    if machine_store::read(&dir.join("ca.pem"))? != ca.cert.as_bytes() {
+        return Err(Failure::new("the machine trusts another CA"));
+    }
+    let shell = shell(machine)?;
+    let output = shell.root(RESTARTABLE_UNIT)?;
+    let Some(unit) = output.lines().last().filter(|line| line.ends_with(".service")) else {
+        return Err(Failure::new("a restart of its engine would stop the containers"));
+    };
+    let pair =
+        machine_pki::server(&ca, &organization(), &certificate_names(machine), OffsetDateTime::now_utc())
+            .map_err(|error| pki(&error))?;
+    shell.write("/etc/docker/next-key.pem", 0o600, pair.key.as_bytes())?;
+    shell.write("/etc/docker/next.pem", 0o644, pair.cert.as_bytes())?;
+    shell.root(&format!(
+        "cd /etc/docker && sync && mv -f next-key.pem server-key.pem && mv -f next.pem server.pem && sync && \
+         systemctl restart {unit}"
+    ))?;
+    renew_client_copy(context, dir);
+    wait_until_reachable(context, machine)?;
+    // The copy comes last, so that the next command repeats a renewal that has failed.
+    write_pair(&dir.join("server.pem"), &dir.join("server-key.pem"), &pair)?;
+    eprintln!("note: the engine of `{}` has a new certificate", machine.record.name);
+    Ok(())
 }
 
 /// Returns the days until the engine's certificate expires, if rmachine issued it.

@@ -247,7 +247,7 @@ fn text(path: &Path) -> Result<String, Failure> {
         .map_err(|error| Failure::because(format!("{} is not text", path.display()), &error))
 }
 
-fn organization() -> String {
+pub(crate) fn organization() -> String {
     std::env::var("USER").ok().filter(|user| !user.is_empty()).unwrap_or_else(|| "rmachine".into())
 }
 

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use machine_cluster::{cluster, firewall, keys, kubernetes, roster, switch};
+use machine_cluster::{cluster, expired_workers, firewall, keys, kubernetes, roster, switch};
 use machine_control::context::Context;
 use machine_control::engine::wait_for_answer;
 use machine_control::failure::{self, Failure};
@@ -64,6 +64,7 @@ pub(crate) fn bring_up_with(
         keys::renew(context, machine, false)?;
     }
     wait_for_answer(context, machine, limit)?;
+    expired_workers::renew(context, machine);
     failure::warn(directories::inherited::review(context, machine, observer));
     failure::warn(socket::restart(context, machine));
     if let Err(failure) = ports::launch(context, machine) {

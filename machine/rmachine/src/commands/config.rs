@@ -6,10 +6,10 @@ use std::time::Duration;
 use clap::Args;
 use machine_cluster::moved;
 use machine_control::context::Context;
-use machine_control::engine;
 use machine_control::failure::Failure;
 use machine_control::keys::renew_client_copy;
 use machine_control::machine::{Machine, name_or_default};
+use machine_control::{certificate, engine};
 use machine_types::MachineName;
 use machine_workstation::ports;
 
@@ -76,6 +76,7 @@ pub(crate) fn reach(context: &Context, name: &MachineName) -> Result<Reach, Fail
 pub(crate) fn reach_at(context: &Context, machine: &Machine, url: String) -> Result<Reach, Failure> {
     moved::follow(context, machine)?;
     renew_client_copy(context, &machine.place.dir);
+    certificate::renew_if_due(context, &machine.record.name);
     // Check the connection even if the engine is not ours, because the output that follows is passed to `eval`.
     engine::ping(machine, &url, LIMIT).map_err(|failure| unusable(machine, &url, &failure))?;
     if let Err(failure) = ports::ensure(context, machine) {

@@ -43,8 +43,8 @@ pub(crate) struct Ls {
 
 const DEFAULT_FORMAT: &str = "table {{.Name}}\t{{.Active}}\t{{.DriverName}}\t{{.State}}\t{{.URL}}\t{{.Swarm}}\t{{.DockerVersion}}\t{{.Error}}";
 
-/// The number of days before a certificate's expiry at which `ls` begins to warn. Starting a machine renews its
-/// certificate much earlier than this.
+/// The number of days before a certificate's expiry at which `ls` begins to warn. The first attempt to renew it
+/// is much earlier than this.
 const SOON: i64 = 30;
 /// The longest time by which a cluster without a quorum can delay the list.
 const MEMBERS_TIMEOUT: Duration = Duration::from_secs(2);
@@ -131,6 +131,10 @@ pub(crate) fn run(context: &Context, args: &Ls) -> Result<ExitCode, Failure> {
             }
         }
         leftovers::warn(context);
+    }
+    if !args.quiet {
+        let running = items.iter().filter(|item| item.state == State::Running);
+        running.for_each(|item| certificate::renew_if_due(context, &item.name));
     }
     Ok(ExitCode::SUCCESS)
 }

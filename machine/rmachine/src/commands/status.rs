@@ -12,11 +12,11 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::Args;
-use machine_cluster::{health, joined, moved};
+use machine_cluster::{expired_workers, health, joined, moved};
 use machine_control::context::Context;
-use machine_control::diagnosis;
 use machine_control::failure::Failure;
 use machine_control::machine::{Machine, name_or_default};
+use machine_control::{certificate, diagnosis};
 use machine_types::{MachineName, State};
 use machine_workstation::ports;
 use serde_json::Value;
@@ -53,6 +53,9 @@ pub(crate) fn run(context: &Context, args: &Status) -> Result<ExitCode, Failure>
         let machine = Machine::load(context, &name)?;
         let state = machine.state(LIMIT)?;
         say!("{state}");
+        if state == State::Running {
+            certificate::renew_if_due(context, &name);
+        }
         if kernel_age::is_shown()
             && let Some(kernel) = kernel_of(&machine, state)
         {
@@ -94,7 +97,22 @@ pub(crate) fn run(context: &Context, args: &Status) -> Result<ExitCode, Failure>
         eprintln!("note: the cluster is locked: {}", machine_cluster::turn::describe(holder));
     }
     machine_cluster::ports::warn_of_closed(context, name);
+    renew_certificates(context, &report, fleet_answers);
     Ok(if seen["Healthy"] == true { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+}
+
+/// Renews the certificates that running machines cannot renew by themselves.
+fn renew_certificates(context: &Context, report: &report::Report, fleet_answers: bool) {
+    for machine in report.machines.iter().filter(|machine| machine.state == Some(State::Running)) {
+        certificate::renew_if_due(context, &machine.name);
+        if fleet_answers
+            && machine.problems.iter().any(|problem| problem.contains("expired"))
+            && let Ok(_lock) = context.store.lock_machine(&machine.name, Duration::ZERO, &|| false)
+            && let Ok(machine) = Machine::load(context, &machine.name)
+        {
+            expired_workers::renew(context, &machine);
+        }
+    }
 }
 
 /// Returns the kernel that a running machine's engine reports. For a machine that is not running, returns the kernel in

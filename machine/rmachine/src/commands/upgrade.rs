@@ -125,6 +125,7 @@ pub(crate) fn run(context: &Context, args: &Upgrade) -> Result<ExitCode, Failure
     if plan(context, &own)?.approve(args.planned.consent())?.is_none() {
         return Ok(ExitCode::SUCCESS);
     }
+    names.iter().for_each(|name| machine_control::certificate::renew_if_due(context, name));
     let mut begun = Vec::new();
     let mut noted = Vec::new();
     for cluster in cluster::names_around(context, &names) {

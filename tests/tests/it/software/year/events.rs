@@ -25,7 +25,7 @@ pub(super) fn upgrade(site: &Machines, _: &dyn Workload) -> Result<()> {
     Ok(())
 }
 
-/// Makes the certificates expire. All of them except the engine's must then be renewed without the operator's help.
+/// Makes the certificates expire. All of them must then be renewed without the operator's help.
 pub(super) fn expire_certificates(site: &Machines, _: &dyn Workload) -> Result<()> {
     let here = &site.cluster.here;
     NODES.iter().try_for_each(|node| expiry::of_member(site, node))?;
@@ -35,9 +35,8 @@ pub(super) fn expire_certificates(site: &Machines, _: &dyn Workload) -> Result<(
     let node = NODES[1];
     expiry::of_engine(site, node)?;
     site.as_root(node, "systemctl restart docker")?;
-    let refusal = here.try_rmachine(&["env", "--shell=sh", node])?;
-    ensure!(refusal.stderr.contains("rmachine regenerate-certs"), "{refusal:?}");
-    rmachine(site, &["regenerate-certs", "-f", node])?;
+    let renewal = here.try_rmachine(&["env", "--shell=sh", node])?;
+    ensure!(renewal.code == Some(0) && renewal.stderr.contains("has a new certificate"), "{renewal:?}");
     here.rmachine(&["ssh", node, "etcdctl --dial-timeout=30s --command-timeout=30s member list"]).map(drop)
 }
 
