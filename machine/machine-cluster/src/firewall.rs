@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use engine_node_api::encryption::is_public;
 use machine_control::context::Context;
-use machine_control::failure::Failure;
+use machine_control::failure::{self, Failure};
 use machine_control::joined::provider;
 use machine_control::machine::{Machine, READY_LIMIT};
 use machine_control::progress::Printer;
@@ -18,6 +18,7 @@ use machine_core::ports::ENGINE_PORT;
 use machine_store::Lock;
 use machine_types::MachineName;
 
+use crate::users::{self, admitted};
 use crate::{cluster, moved};
 
 /// How long to wait for the firewall's lock. It is long because the command that holds the lock may retry its requests
@@ -89,6 +90,9 @@ fn update_all(context: &Context, name: &MachineName, required: Option<&MachineNa
     guarded.retain(|machine| machine.driver.cluster_network().is_none());
     guarded.extend(by_shared_firewall(name, &machines).iter().map(|group| representative(group, required)));
     let plans: Vec<_> = guarded.iter().map(|it| (&it.record.name, sources(&record, it, &machines))).collect();
+    let user = users::name(&context.store.cluster(name));
+    // A provider that does not list its rules fails the update too, which reports that.
+    let before = user.as_ref().and_then(|_| admitted::present_rules(context, name).ok());
     let updated = each(&plans, |(name, sources)| {
         match load(context, name).and_then(|machine| set_peers(context, &machine, sources)) {
             Err(failure) if required != Some(*name) => warn(name, &failure),
@@ -96,6 +100,12 @@ fn update_all(context: &Context, name: &MachineName, required: Option<&MachineNa
         }
         Ok(())
     });
+    if let Some((user, before)) = user.zip(before) {
+        let noted = admitted::note_workstation(context, name, &user, &machines, &before);
+        failure::warn(
+            noted.map_err(|it| it.within("this workstation's firewall rules will outlast its user")),
+        );
+    }
     updated.map(drop)
 }
 

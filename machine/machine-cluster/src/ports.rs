@@ -89,6 +89,13 @@ pub fn close(
         .try_for_each(|(machine, remove)| change(context, machine, &Rules::new(), remove))
 }
 
+/// Removes those of these rules that each firewall has.
+pub(crate) fn remove_rules(context: &Context, name: &MachineName, rules: &Rules) -> Result<(), Failure> {
+    let machines = one_for_each_firewall(context, name)?;
+    let _lock = firewall::lock(context, name)?;
+    machines.iter().try_for_each(|machine| change(context, machine, &Rules::new(), rules))
+}
+
 /// Returns the ports that a cluster's containers, services and Kubernetes Services publish. Unlike a warning, a new
 /// firewall must not miss any, so this fails unless every machine answers.
 pub fn published(context: &Context, name: &MachineName) -> Result<BTreeSet<Ports>, Failure> {

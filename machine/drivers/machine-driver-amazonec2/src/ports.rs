@@ -34,7 +34,7 @@ pub(crate) fn change(
     remove: &Rules,
 ) -> ApiResult<()> {
     let removed =
-        |rule: &Rule| -> Option<(Ports, Source)> { rule.openings().intersection(remove).next().copied() };
+        |rule: &Rule| -> Option<(Ports, Source)> { rule.removable().intersection(remove).next().copied() };
     for group in firewall::attached(api, instance)? {
         let is_own = group.tag_set.owner().is_some_and(|owner| owner.machine == machine.id);
         // A rule for all protocols cannot be removed for just one of them.

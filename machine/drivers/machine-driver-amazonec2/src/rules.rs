@@ -53,7 +53,12 @@ impl Rule {
 
     /// Returns what the rule opens in terms of `cluster port`, which is nothing for members and workstations.
     pub(crate) fn openings(&self) -> Rules {
-        if self.admits_member() || self.description.starts_with(WORKSTATION) {
+        if self.description.starts_with(WORKSTATION) { Rules::new() } else { self.removable() }
+    }
+
+    /// Returns the openings by which the rule can be removed. Those of a workstation end with its user.
+    pub(crate) fn removable(&self) -> Rules {
+        if self.admits_member() {
             return Rules::new();
         }
         let ranges = if self.protocol == ALL_PROTOCOLS {

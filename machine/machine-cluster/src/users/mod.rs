@@ -1,5 +1,6 @@
 //! Manages a cluster's users and audit log through a manager's fleetd. The access rules are in `access-core`.
 
+pub mod admitted;
 mod login;
 pub mod recovery_key;
 

@@ -13,6 +13,8 @@ pub const UNFINISHED: &str = "/_coreos.com/fleet/admin/unfinished/";
 pub const MACHINE_LIST: &str = "/_coreos.com/fleet/admin/machines";
 /// The prefix of the options with which each machine was created. Only administrators and managers can read it.
 pub const MACHINE_OPTIONS: &str = "/_rmachine/cluster/options/";
+/// The prefix of the rules that a cloud's firewall has for each user. A restore does not change the firewall.
+pub const USERS_FIREWALL_RULES: &str = "/_rmachine/cluster/admitted/";
 /// The prefix that maps each machine id to the account in which fleetd authorises the administrators' ssh keys.
 pub const SSH_ACCOUNTS: &str = "/_rmachine/cluster/public/ssh-account/";
 /// The `store_id` of a list of machines that a restore has carried over from the replaced store.
@@ -89,6 +91,7 @@ pub(super) const TABLE: &[(&str, Rule)] = &[
     (SSH_ACCOUNTS, Rule::Both),
     (MACHINE_LIST, Rule::Present),
     (MACHINE_OPTIONS, Rule::Present),
+    (USERS_FIREWALL_RULES, Rule::Present),
     (UNFINISHED, Rule::Present),
     // An upgrade or a removal that ran during the backup must not begin again.
     ("/_coreos.com/fleet/update/upgrade", Rule::Present),

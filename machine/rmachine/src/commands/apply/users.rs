@@ -70,7 +70,7 @@ fn has_ended(user: &Listed) -> bool {
 /// Adds a user of the file, and prints the login token unless a job's log would get it.
 pub(super) fn store(run: &Run<'_>, name: &str) -> Result<(), Failure> {
     if observe(run)?.iter().any(|user| user.name == name) {
-        remove(run, name)?;
+        cluster_command(run, ["user", "rm", "--keep-rules", run.cluster.as_str(), name])?;
     }
     let user = find(run, name);
     let mut words = vec!["user", "add", run.cluster.as_str(), name, "--role", user.role];

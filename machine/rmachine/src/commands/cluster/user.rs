@@ -6,10 +6,12 @@ use std::time::Duration;
 use access_core::stacks::{Ports, Scope, Shared};
 use access_core::wire::Settings;
 use clap::{Args, Subcommand};
-use machine_cluster::cluster;
-use machine_cluster::users::{self, NewUser, Role, State};
+use machine_cluster::users::{self, NewUser, Role, State, admitted};
+use machine_cluster::{cluster, ports};
 use machine_control::context::Context;
 use machine_control::failure::Failure;
+use machine_control::joined::provider;
+use machine_core::firewall::Source;
 use machine_core::ports::{FLEET_PORT, KV_PORT};
 use machine_types::MachineName;
 use serde_json::{Value, json};
@@ -40,12 +42,15 @@ enum Action {
         #[arg(long, value_parser = ["json"])]
         format: Option<String>,
     },
-    /// Revoke a user's access, and close their connections
+    /// Revoke a user's access, and delete their firewall rules
     Rm {
         /// Name of the cluster
         cluster: MachineName,
         /// Name of the user
         user: String,
+        /// Keep the user's firewall rules; `apply` passes this when it changes a user
+        #[arg(long, hide = true)]
+        keep_rules: bool,
     },
 }
 
@@ -68,6 +73,10 @@ struct Add {
     /// own, such as network:proxy; may be repeated
     #[arg(long = "use", value_name = "KIND:NAME")]
     uses: Vec<Shared>,
+    /// Admit these addresses or networks in the cloud's firewall, until the user
+    /// is removed
+    #[arg(long, value_name = "NETWORK", value_delimiter = ',')]
+    from: Vec<Source>,
     /// Make the login token reusable, so that it can be stored in a CI variable
     #[arg(long)]
     ci: bool,
@@ -93,7 +102,7 @@ pub(super) fn run(context: &Context, User { action }: &User) -> Result<ExitCode,
     match action {
         Action::Add(args) => add(context, args)?,
         Action::Ls { cluster, format } => list(context, cluster, format.is_some())?,
-        Action::Rm { cluster, user } => remove(context, cluster, user)?,
+        Action::Rm { cluster, user, keep_rules } => remove(context, cluster, user, *keep_rules)?,
     }
     Ok(ExitCode::SUCCESS)
 }
@@ -120,7 +129,15 @@ fn add(context: &Context, args: &Add) -> Result<(), Failure> {
     // After a restore, a name may also have a record from a former CA.
     let previous = listed.iter().filter(|it| it.name == *name).min_by_key(|it| it.state == State::FormerCa);
     let user = args.settings().complete(name, previous);
+    if !args.from.is_empty() {
+        // Find out that there is no firewall, or no token for the provider, before the user exists.
+        ports::list(context, &args.cluster)?;
+    }
     let token = users::add(context, &args.cluster, &user)?;
+    if !args.from.is_empty() {
+        admitted::admit(context, &args.cluster, name, &args.from)
+            .map_err(|failure| failure.within("the firewall does not admit the user; repeat this command"))?;
+    }
     if !args.withhold_token {
         say!("{token}");
     }
@@ -147,12 +164,17 @@ fn add(context: &Context, args: &Add) -> Result<(), Failure> {
     } else {
         eprintln!("hint: `rmachine cluster login TOKEN` works once, within 24 hours");
     }
-    if cluster::machines(context, &args.cluster)?.iter().any(|machine| machine.driver.manages_firewall()) {
+    if args.from.is_empty() && has_firewall(context, &args.cluster) {
         eprintln!(
-            "hint: the provider's firewall must admit the user to the ports {FLEET_PORT} and {KV_PORT}: see `rmachine cluster port`"
+            "hint: the provider's firewall must admit the user to the ports {FLEET_PORT} and {KV_PORT}: `--from NETWORK` does that"
         );
     }
     Ok(())
+}
+
+fn has_firewall(context: &Context, cluster: &MachineName) -> bool {
+    let machines = cluster::all_machines(context, cluster).unwrap_or_default();
+    machines.into_iter().filter_map(|it| provider::view(it).ok()).any(|it| it.driver.manages_firewall())
 }
 
 /// Returns the flags of `user add` that give a user these rights.
@@ -201,10 +223,18 @@ fn list(context: &Context, cluster: &MachineName, as_json: bool) -> Result<(), F
     Ok(())
 }
 
-fn remove(context: &Context, cluster: &MachineName, name: &str) -> Result<(), Failure> {
+fn remove(context: &Context, cluster: &MachineName, name: &str, keep_rules: bool) -> Result<(), Failure> {
     let listed = users::list(context, cluster)?.into_iter().find(|user| user.name == name);
+    let deletes_rules = !keep_rules && has_firewall(context, cluster);
+    if deletes_rules && listed.is_none() && admitted::has_rules(context, cluster, name) {
+        return admitted::withdraw(context, cluster, name);
+    }
     users::remove(context, cluster, name)?;
     eprintln!("user `{name}` is removed");
+    if deletes_rules && let Err(failure) = admitted::withdraw(context, cluster, name) {
+        eprintln!("warning: the firewall may still have rules for `{name}`: {}", failure.message);
+        eprintln!("hint: an administrator with the provider's token deletes them by repeating this command");
+    }
     if listed.is_some_and(|user| user.role == Role::Admin && user.state != State::Invited) {
         eprintln!(
             "hint: an administrator keeps the keys of machines that it created, and could copy others; `rmachine cluster rotate {cluster}` replaces them"

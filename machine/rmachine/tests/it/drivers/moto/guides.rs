@@ -56,14 +56,12 @@ fn the_cloud_guide_serves_a_page() {
 #[test]
 #[ignore = "needs root: `cargo xtask test` provides for it"]
 fn the_team_guide_grants_and_ends_access() {
-    let [open_ports, add_colleague, mut log_in, work, add_job, deploy, remove, audit, mut rescue] =
-        team_blocks();
+    let [add_colleague, mut log_in, work, add_job, deploy, remove, audit, mut rescue] = team_blocks();
     let Some(cloud) = start() else { return };
     let create = format!("rmachine create -d hetzner {}", host_flags(&cloud));
     cloud.ok(&format!("{create} --hetzner-cluster-network --cluster prod a"));
     cloud.eventually("rmachine ssh a docker node ls");
     let owner = "";
-    run(&cloud, owner, &open_ports);
 
     let colleague = other_workstation("colleague");
     log_in.script = log_in.script.replace("TOKEN", token_in(&run(&cloud, owner, &add_colleague)));
@@ -87,6 +85,13 @@ fn the_team_guide_grants_and_ends_access() {
     cloud.eventually("rmachine cluster audit prod | grep shop_web");
     run(&cloud, owner, &audit);
 
+    // The rules that two users share end with the second, and a repeated removal makes up for a missing token.
+    let rules = || cloud.ok("rmachine cluster port ls prod").matches("198.51.100.0/24").count();
+    cloud.prints("HCLOUD_TOKEN= rmachine cluster user rm prod ci", "may still have rules for `ci`");
+    assert_eq!(rules(), 2);
+    cloud.prints("rmachine cluster user rm prod ci", "49153/tcp from 198.51.100.0/24 is deleted");
+    assert_eq!(rules(), 0);
+
     rescue.script = format!("rmachine ssh a sudo sh -e <<'END'\n{}END\n", rescue.script);
     run(&cloud, owner, &rescue);
 }
@@ -95,7 +100,7 @@ fn cloud_blocks() -> [Block; 5] {
     blocks("docs/guides/cloud-cluster.md")
 }
 
-fn team_blocks() -> [Block; 9] {
+fn team_blocks() -> [Block; 8] {
     blocks("docs/guides/team.md")
 }
 
