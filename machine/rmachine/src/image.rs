@@ -14,6 +14,9 @@ use machine_control::failure::Failure;
 use machine_control::tasks::runtime;
 use machine_release::{Origin, PublicKey, ReleaseError};
 use machine_store::Image;
+use update_core::Version;
+
+use crate::kernel_age::Kernel;
 
 /// This program's version. Images of the same version are preferred.
 const VERSION: &str = env!("CARGO_PKG_VERSION");
@@ -29,8 +32,9 @@ const BUILT_IN_KEY: Option<&str> = option_env!("RMACHINE_RELEASE_KEY");
 const FETCH_LIMIT: Duration = Duration::from_secs(1800);
 
 /// Chooses the image for a new machine. `wanted` is a directory or the id of a stored image. Without it, the order is:
-/// `RMACHINE_IMAGE`, the image that came with this program, this version's image in the store or at
-/// `RMACHINE_RELEASE_URL`, and the newest stored image. `arch` defaults to the architecture of an image that the user
+/// `RMACHINE_IMAGE`, the image that came with this program or its stored rebuild with a newer kernel, this version's
+/// image in the store or at `RMACHINE_RELEASE_URL`,
+/// and the newest stored image. `arch` defaults to the architecture of an image that the user
 /// named, or else to the workstation's.
 pub(crate) fn choose(context: &Context, wanted: Option<&str>, arch: Option<Arch>) -> Result<Image, Failure> {
     hold(find(context, wanted, arch)?, arch)
@@ -165,7 +169,12 @@ pub(crate) fn only_copies_for_new_machines(images: &[Image]) -> Vec<String> {
         }
         own_metal(images, arch)
     };
-    let copies = Arch::ALL.into_iter().flat_map(|arch| [only_copy(arch), only_metal_copy(arch)]);
+    let rebuild = |arch: Arch, flavor| {
+        with_newer_kernel(images, &peek(&supplied(program.as_deref(), &arch.release_directory(flavor))?)?)
+    };
+    let copies = Arch::ALL.into_iter().flat_map(|arch| {
+        [only_copy(arch), only_metal_copy(arch), rebuild(arch, Flavor::Vm), rebuild(arch, Flavor::Metal)]
+    });
     copies.flatten().map(|image| image.id.clone()).collect()
 }
 
@@ -308,13 +317,37 @@ fn find_metal(context: &Context, arch: Option<Arch>) -> Result<Image, Failure> {
         .code(Failure::CHECK_FAILED))
 }
 
-/// Adds a release that came with this program to the store.
+/// Adds a release that came with this program to the store, and returns it or its rebuild with a newer kernel.
 fn add_supplied(context: &Context, dir: &Path) -> Result<Image, Failure> {
     // A program that was built with plain cargo has no built-in key, so it cannot check who published the image.
     if let Some(built_in) = BUILT_IN_KEY {
         check_signature(dir, &PublicKey::parse(built_in).into_iter().chain(key()).collect::<Vec<_>>())?;
     }
-    Ok(Image::add(&context.store, dir)?)
+    let own = Image::add(&context.store, dir)?;
+    let images = Image::list(&context.store)?;
+    let Some(newer) = with_newer_kernel(&images, &own.manifest) else { return Ok(own) };
+    from_source::warn_if_of_other_commit(context, newer);
+    Ok(Image::find(&context.store, &newer.id)?)
+}
+
+/// Returns the newest of `images` that is the same release as `own`, but with a later kernel of the same series.
+fn with_newer_kernel<'a>(images: &'a [Image], own: &Manifest) -> Option<&'a Image> {
+    let kind = |manifest: &Manifest| {
+        let kernel = Kernel::of(&manifest.version)?.version;
+        let release = manifest.version.split('+').next()?.to_owned();
+        Some((
+            release,
+            kernel.rsplit_once('.')?.0.to_owned(),
+            manifest.flavor,
+            manifest.arch_name().to_owned(),
+        ))
+    };
+    let version = |manifest: &Manifest| manifest.version.parse::<Version>().ok();
+    let own_kind = kind(own)?;
+    let rebuilds = images.iter().filter(|image| kind(&image.manifest).as_ref() == Some(&own_kind));
+    rebuilds
+        .max_by_key(|image| version(&image.manifest))
+        .filter(|image| version(&image.manifest) > version(own))
 }
 
 /// Checks that the image in `dir` is signed by one of `keys`. This check applies to images that the user did not name
@@ -486,6 +519,31 @@ mod tests {
         );
         let of_version = |arch| by_prefix(&images, "2.0", arch).map(|image| image.id.as_str());
         assert_eq!(Arch::ALL.map(of_version), [Some("2.0.0-amd64"), Some("2.0.0-arm64")]);
+    }
+
+    #[test]
+    fn only_a_later_kernel_of_the_same_release_and_series_replaces_the_programs_image() {
+        let image = |version: &str, flavor: &str| {
+            let manifest = serde_json::json!({
+                "format": 1, "version": version, "flavor": flavor, "kernel_version": "6.1", "cmdline": "",
+                "kernel": "vmlinuz", "initramfs": "initrd", "files": {},
+            });
+            Image {
+                id: version.into(),
+                dir: PathBuf::new(),
+                manifest: serde_json::from_value(manifest).unwrap(),
+            }
+        };
+        let images = [
+            image("1.0.0+6.1.99.1.20261001", "vm"),
+            image("1.0.0+6.1.100.1.20261101", "vm"),
+            image("1.0.0+6.1.101.1.20261201", "metal"),
+            image("1.0.0+6.12.9.1.20261201", "vm"),
+            image("1.0.1+6.1.101.1.20261201", "vm"),
+        ];
+        let newer = |own: &Image| with_newer_kernel(&images, &own.manifest).map(|image| &image.id);
+        assert_eq!(newer(&images[0]), Some(&images[1].id));
+        assert_eq!([newer(&images[1]), newer(&image("1.0.0", "vm"))], [None, None]);
     }
 
     #[test]
