@@ -101,12 +101,9 @@ pub fn config(identity: &Identity<'_>) -> Value {
         }));
     }
     if !identity.engine.env.is_empty() {
-        let contents = engine_environment(&identity.engine.env);
-        files.push(file(
-            "/etc/systemd/system/docker.service.d/10-environment.conf",
-            settings_mode(&contents),
-            &contents,
-        ));
+        let (drop_in, private) = engine_environment_files(&identity.engine.env);
+        files.push(file("/etc/systemd/system/docker.service.d/10-environment.conf", 0o644, &drop_in));
+        files.extend(private.map(|contents| file(PRIVATE_ENVIRONMENT, 0o600, &contents)));
     }
     config["storage"] = json!({ "files": files });
     config
@@ -197,6 +194,26 @@ fn add_flag(config: &mut Map<String, Value>, text: &str) {
 #[must_use]
 pub fn settings_mode(contents: &str) -> u32 {
     if contents.contains('@') { 0o600 } else { 0o644 }
+}
+
+/// The file with the engine's variables, if one of them may hold a password.
+pub const PRIVATE_ENVIRONMENT: &str = "/etc/docker/rmachine.env";
+
+/// Returns the drop-in for these variables, and the contents of [`PRIVATE_ENVIRONMENT`] if that file is needed. A password
+/// cannot be in the drop-in, because `systemctl show` prints a unit's `Environment=` to every user.
+#[must_use]
+pub fn engine_environment_files(env: &[String]) -> (String, Option<String>) {
+    if !env.iter().any(|pair| pair.contains('@')) {
+        return (engine_environment(env), None);
+    }
+    let mut contents = String::new();
+    for (name, value) in env.iter().filter_map(|pair| pair.split_once('=')) {
+        let escaped = ['\\', '"', '`', '$']
+            .iter()
+            .fold(value.to_owned(), |text, c| text.replace(*c, &format!("\\{c}")));
+        contents.push_str(&format!("{name}=\"{escaped}\"\n"));
+    }
+    (format!("[Service]\nEnvironmentFile=-{PRIVATE_ENVIRONMENT}\n"), Some(contents))
 }
 
 /// Returns the drop-in that gives the engine these variables.
@@ -313,6 +330,13 @@ mod tests {
         assert_eq!(config["passwd"]["users"][0]["sshAuthorizedKeys"][0], "ssh-ed25519 AAAA");
         let environment = files.last().expect("the last")["contents"]["source"].as_str().expect("a source");
         assert!(environment.contains("A=b%20%5C%22c%5C%22%205%25%25"), "{environment}");
+    }
+
+    #[test]
+    fn a_password_stays_out_of_the_engines_unit() {
+        let (drop_in, private) = engine_environment_files(&[r#"P=http://a:"$\%@p"#.into(), "Q=".into()]);
+        assert_eq!(drop_in, "[Service]\nEnvironmentFile=-/etc/docker/rmachine.env\n");
+        assert_eq!(Vec::from_iter(private.unwrap().lines()), [r#"P="http://a:\"\$\\%@p""#, r#"Q="""#]);
     }
 
     #[test]

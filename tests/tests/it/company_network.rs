@@ -31,7 +31,8 @@ fn a_machine_uses_the_company_network_changes_its_engine_and_returns_space() -> 
     ))?;
     let proxy = proxy_to(registry.port())?;
 
-    let mut create = here.command(&["create", "--engine-env", "http_proxy=http://own.test:1", "dev"]);
+    let mut create =
+        here.command(&["create", "--engine-env", "http_proxy=http://ada:secret@own.test:1", "dev"]);
     create.env("https_proxy", format!("http://ada:secret@localhost:{proxy}"));
     create.env("HTTP_PROXY", "http://other.test:1").env("NO_PROXY", "*.internal.test");
     ran(create.env("SSL_CERT_FILE", &ca))?.stdout_if_ok("create")?;
@@ -52,8 +53,9 @@ fn a_machine_uses_the_company_network_changes_its_engine_and_returns_space() -> 
     here.docker("dev", &["import", &busybox(here.home())?.to_string_lossy(), &image])?;
     here.docker("dev", &["push", &image])?;
     let info = || here.docker("dev", &["info", "--format", "{{.HTTPProxy}} {{.Labels}}"]);
-    ensure!(info()?.trim() == "http://own.test:1 [provider=qemu]", "{:?}", info());
-    let readable = "grep -rls ada:secret /run/hostos /etc; cat /proc/sys/vm/max_map_count";
+    ensure!(info()?.trim() == "http://xxxxx:xxxxx@own.test:1 [provider=qemu]", "{:?}", info());
+    let readable = "grep -rls ada:secret /run/hostos /etc; systemctl show docker | grep ada:secret; \
+                    cat /proc/sys/vm/max_map_count";
     ensure!(here.rmachine(&["ssh", "dev", readable])?.trim() == "1048576");
 
     // Containers keep running when the engine's settings change. A change that keeps the engine from starting is rolled

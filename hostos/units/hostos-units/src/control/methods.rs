@@ -6,6 +6,7 @@ use replace_file::Durability;
 use units_api::{Answer, ErrorKind, FileText, InstallRequest, JobRequest, Method, WireError};
 use units_core::{JobKind, Options, parse_name};
 
+use super::rights::Rights;
 use crate::clock::wall_clock;
 use crate::supervisor::Supervisor;
 
@@ -21,7 +22,7 @@ fn refuse(kind: ErrorKind, message: String) -> WireError {
 
 impl Supervisor {
     /// Handles one request. `None` means that the response is sent later.
-    pub(super) fn call(&mut self, client: RawFd, id: u64, method: Method) -> Outcome {
+    pub(super) fn call(&mut self, client: RawFd, id: u64, method: Method, rights: Rights) -> Outcome {
         match method {
             Method::Ping => ok(),
             Method::Start(request) => self.call_job(client, id, &request, JobKind::Start),
@@ -43,8 +44,8 @@ impl Supervisor {
                 let units = self.units.matching("*").into_iter().map(|id| self.units.describe(id)).collect();
                 Ok(Some(Answer { units: Some(units), ..Answer::default() }))
             }
-            Method::Show { unit } => self.call_show(&unit),
-            Method::Cat { unit } => self.call_cat(&unit),
+            Method::Show { unit } => self.call_show(&unit, rights),
+            Method::Cat { unit } => self.call_cat(&unit, rights),
             Method::ListFiles => Ok(Some(Answer {
                 unit_files: Some(crate::install::list(&self.units.host.options)),
                 ..Answer::default()
@@ -121,7 +122,7 @@ impl Supervisor {
         ok()
     }
 
-    fn call_show(&mut self, unit: &str) -> Outcome {
+    fn call_show(&mut self, unit: &str, rights: Rights) -> Outcome {
         if unit.is_empty() {
             let mut properties = self.units.system_properties();
             properties.insert("Version".to_owned(), env!("CARGO_PKG_VERSION").to_owned());
@@ -139,16 +140,25 @@ impl Supervisor {
             return Ok(Some(Answer { properties: Some(properties), ..Answer::default() }));
         }
         let id = self.units.load(&parse_name(unit)?);
-        Ok(Some(Answer { properties: Some(self.units.properties(id)), ..Answer::default() }))
+        let mut properties = self.units.properties(id);
+        let (fragment, drop_ins) = self.units.files(id);
+        if !fragment.into_iter().chain(drop_ins).all(|path| rights.may_read(path)) {
+            properties.remove("Environment");
+        }
+        Ok(Some(Answer { properties: Some(properties), ..Answer::default() }))
     }
 
-    fn call_cat(&mut self, unit: &str) -> Outcome {
+    fn call_cat(&mut self, unit: &str, rights: Rights) -> Outcome {
         let name = parse_name(unit)?;
         let id = self.units.load(&name);
         let (fragment, drop_ins) = self.units.files(id);
         let mut files = Vec::new();
         for path in fragment.into_iter().chain(drop_ins) {
-            let text = text_input::read(path).unwrap_or_default();
+            let text = if rights.may_read(path) {
+                text_input::read(path).unwrap_or_default()
+            } else {
+                "# Only administrators may read this file.\n".to_owned()
+            };
             files.push(FileText { path: path.display().to_string(), text });
         }
         if fragment.is_none() {

@@ -4,7 +4,9 @@
 //! too. They are read directly from /etc/group, because a machine has no NSS.
 
 use std::fs;
+use std::os::unix::fs::MetadataExt as _;
 use std::os::unix::net::UnixStream;
+use std::path::Path;
 
 use nix::sys::socket::getsockopt;
 use nix::sys::socket::sockopt::PeerCredentials;
@@ -30,6 +32,11 @@ impl Rights {
         let file = |name: &str| fs::read_to_string(format!("/etc/{name}")).unwrap_or_default();
         let member = is_member(&file("passwd"), &file("group"), groups, peer.uid(), peer.gid());
         if member && may_gain_privileges(peer.pid()) { Self::Change } else { Self::Read }
+    }
+
+    /// Returns whether the client may see what a unit's file says. A file that is closed to others may hold a password.
+    pub(super) fn may_read(self, path: &Path) -> bool {
+        self == Self::Change || fs::metadata(path).is_ok_and(|file| file.mode() & 0o004 != 0)
     }
 
     pub(super) fn allow(self, method: &Method) -> bool {
@@ -92,6 +99,15 @@ mod tests {
     const PASSWD: &str =
         "root:x:0:0::/root:/bin/sh\ncore:x:500:500::/home/core:/bin/bash\nann:x:501:501::/:/bin/sh\n";
     const GROUP: &str = "core:x:500:\nwheel:x:10:ann,bob\nann:x:501:\n";
+
+    #[test]
+    fn a_private_unit_file_is_shown_only_to_administrators() {
+        // A temporary file has the mode 0600.
+        let file = tempfile::NamedTempFile::new().unwrap();
+        assert!(Rights::Change.may_read(file.path()) && !Rights::Read.may_read(file.path()));
+        fs::set_permissions(file.path(), std::os::unix::fs::PermissionsExt::from_mode(0o644)).unwrap();
+        assert!(Rights::Read.may_read(file.path()));
+    }
 
     #[test]
     fn a_member_is_known_by_its_own_group_or_by_the_list() {

@@ -12,7 +12,7 @@ use machine_control::failure::Failure;
 use machine_control::ignition::engine_settings_with;
 use machine_control::machine::Machine;
 use machine_control::ssh::shell;
-use machine_core::ignition::{FIXED, engine_environment, settings_mode};
+use machine_core::ignition::{FIXED, PRIVATE_ENVIRONMENT, engine_environment_files, settings_mode};
 use machine_provision::Shell;
 use machine_types::EngineOptions;
 use serde_json::{Map, Value};
@@ -83,12 +83,20 @@ impl Plan {
         if after != before {
             files.push(File { path: path.to_owned(), old: text, new: format!("{after:#}") });
         }
-        let path = format!("/etc/systemd/system/{unit}.d/10-environment.conf");
-        let new = if options.env.is_empty() { String::new() } else { engine_environment(&options.env) };
-        let old = read(&path)?;
-        let new = new.trim_end().to_owned();
-        if old != new {
-            files.push(File { path, old, new });
+        let (drop_in, private) = engine_environment_files(&options.env);
+        let environment = [
+            (PRIVATE_ENVIRONMENT.to_owned(), private.unwrap_or_default()),
+            (
+                format!("/etc/systemd/system/{unit}.d/10-environment.conf"),
+                if options.env.is_empty() { String::new() } else { drop_in },
+            ),
+        ];
+        for (path, new) in environment {
+            let old = read(&path)?;
+            let new = new.trim_end().to_owned();
+            if old != new {
+                files.push(File { path, old, new });
+            }
         }
         if let Some(reason) = disruption(&before, &after)
             && !files.is_empty()
