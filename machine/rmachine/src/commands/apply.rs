@@ -168,7 +168,9 @@ fn converge(run: &Run<'_>) -> Result<ExitCode, Failure> {
         print(run, &plan, &volumes, &stacks, observed.machines.is_empty());
         volumes.check(run)?;
         stacks.check()?;
-        if !args.dry_run {
+        if args.dry_run {
+            existing::check_in_dry_run(run, &plan)?;
+        } else {
             checks::before_plan(run, &plan)?;
         }
         let mut question = planner::Plan::default();

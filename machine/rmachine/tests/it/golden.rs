@@ -12,6 +12,8 @@ use std::fmt::Write as _;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
+use machine_testbed::{HetznerMock, Mock};
+
 use crate::engine::Engine;
 
 #[test]
@@ -49,11 +51,14 @@ fn the_cluster_files_of_the_reference_have_a_plan() {
     let page = include_str!("../../../../docs/reference/cluster-file.md");
     let files: Vec<_> = page.split("```").filter_map(|block| block.strip_prefix("yaml\n")).collect();
     assert!(!files.is_empty());
+    // A dry run looks for the cluster at its provider.
+    let hetzner = Mock::<HetznerMock>::start();
+    let command = format!("HCLOUD_TOKEN=t HCLOUD_ENDPOINT={}/v1 rmachine apply --dry-run", hetzner.url);
     for file in files {
         let store = tempfile::tempdir().unwrap();
         std::fs::write(store.path().join("cluster.yaml"), file).unwrap();
         let mut output = String::new();
-        run(store.path(), "ENGINE", "HCLOUD_TOKEN=t rmachine apply --dry-run", &mut output);
+        run(store.path(), "ENGINE", &command, &mut output);
         assert!(output.starts_with("Plan for the new cluster"), "{file}{output}");
     }
 }

@@ -6,64 +6,126 @@
 
 use std::collections::BTreeSet;
 use std::net::{Ipv4Addr, SocketAddr, TcpStream};
+use std::sync::mpsc;
 use std::time::Duration;
 
 use apply_core::file::Group;
+use apply_core::{Plan, Step};
 use machine_cloud::ClusterNetwork;
+use machine_cluster::cluster;
 use machine_control::engine::socket_address;
 use machine_control::failure::Failure;
 use machine_control::{drivers, machine};
-use machine_core::driver::{ErrorKind, MachineDir};
+use machine_core::driver::{Cancel, ErrorKind, MachineDir};
 use machine_core::files::LOGIN_KEY;
 use machine_core::ports::{FLEET_PORT, SSH_PORT};
-use machine_driver::{DriverKind, Resource};
+use machine_driver::{DriverKind, Resource, Scope};
 use machine_provision::Shell;
 use machine_types::MachineName;
 use uuid::Uuid;
 
-use super::Run;
+use super::{Run, steps};
 use crate::commands::create::Create;
 use crate::commands::gc;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+const DRY_RUN_TIMEOUT: Duration = Duration::from_secs(10);
 const LOG_IN: &str = "to work on that cluster, run `rmachine cluster login` first";
 
-/// Fails if the account in which `create` would make servers has a cluster of this name. With `--new`, it only warns.
+/// Fails if the account in which `create` would make servers seems to have this cluster. With `--new`, it only warns.
 pub(super) fn check_account(run: &Run<'_>, group: &Group, create: &Create) -> Result<(), Failure> {
+    refuse(run, search_account(run, group, create, run.context.cancel())?)
+}
+
+/// Checks the accounts of a dry run's new cluster. A dry run needs neither credentials nor a network, so a search that
+/// fails is only noted.
+pub(super) fn check_in_dry_run(run: &Run<'_>, plan: &Plan) -> Result<(), Failure> {
+    if cluster::find(run.context, run.cluster)?.is_some_and(|record| record.is_bootstrapped()) {
+        return Ok(());
+    }
+    let mut searched = BTreeSet::new();
+    for step in &plan.steps {
+        let Step::Create { names, .. } = step else { continue };
+        let group = steps::group(run, &names[0]);
+        let is_cloud = built_in(group).is_some_and(|kind| {
+            kind.info().scope == Scope::Machine && kind.hypervisor().is_none() && kind.bare_metal().is_none()
+        });
+        if !is_cloud || !searched.insert(&group.names) {
+            continue;
+        }
+        let search = |cancel: &Cancel| {
+            search_account(run, group, &Create::of_group(&run.input.file, group, names)?, cancel)
+        };
+        match within(DRY_RUN_TIMEOUT, search) {
+            Ok(found) => refuse(run, found)?,
+            Err(failure) => {
+                eprintln!("note: {} was not searched for this cluster: {}", group.driver, failure.message);
+                break;
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Runs `work` with a flag that cancels it after `limit`.
+fn within<T>(limit: Duration, work: impl FnOnce(&Cancel) -> T) -> T {
+    let cancel = &Cancel::default();
+    let (running, ended) = mpsc::channel::<()>();
+    std::thread::scope(|scope| {
+        scope.spawn(move || {
+            // This returns early when the sender is dropped.
+            let _ = ended.recv_timeout(limit);
+            cancel.cancel();
+        });
+        let _running = running;
+        work(cancel)
+    })
+}
+
+fn built_in(group: &Group) -> Option<&'static dyn DriverKind> {
+    drivers::BUILT_IN.iter().copied().find(|kind| kind.info().name == group.driver)
+}
+
+/// Returns a sentence about the resource that suggests that the account has this cluster.
+fn search_account(
+    run: &Run<'_>,
+    group: &Group,
+    create: &Create,
+    cancel: &Cancel,
+) -> Result<Option<String>, Failure> {
     let driver = &group.driver;
-    let Some(kind) = drivers::BUILT_IN.iter().find(|kind| kind.info().name == driver) else { return Ok(()) };
+    let Some(kind) = built_in(group) else { return Ok(None) };
     let account = match kind.inventory(&create.driver_flags.matches) {
-        Err(error) if error.kind == ErrorKind::Unsupported => return Ok(()),
+        Err(error) if error.kind == ErrorKind::Unsupported => return Ok(None),
         account => account?,
     };
     let Run { context, cluster, .. } = run;
-    let mut resources = account.list(context.cancel())?;
-    let mut members = account.servers_of_cluster(context.cancel(), cluster.as_str())?;
+    let mut resources = account.list(cancel)?;
+    let mut members = account.servers_of_cluster(cancel, cluster.as_str())?;
     let mut known = gc::ids_in_use(context)?;
     known.extend(context.store.leftovers()?.iter().map(|(_, record)| record.id));
     resources.retain(|resource| !known.contains(&resource.machine));
     members.retain(|server| !known.contains(&server.machine));
 
-    let Some(proof) =
-        members.first().or_else(|| used_network(&resources, ClusterNetwork::id_of(driver, cluster)))
-    else {
-        let is_namesake =
-            |it: &&Resource| it.is_server() && group.names.iter().any(|name| name.as_str() == it.name);
-        for Resource { kind, name, id, .. } in resources.iter().filter(is_namesake) {
-            eprintln!(
-                "warning: another storage path has the {kind} `{name}` ({id}) at {driver}; if that is in cluster `{cluster}`, \
-                 run `rmachine cluster login` first"
-            );
-        }
-        return Ok(());
-    };
-    let found =
-        format!("{driver} has a cluster `{cluster}` already, with the {} `{}`", proof.kind, proof.name);
+    let proof = members.first().or_else(|| used_network(&resources, ClusterNetwork::id_of(driver, cluster)));
+    if let Some(Resource { kind, name, .. }) = proof {
+        return Ok(Some(format!("{driver} has a cluster `{cluster}` already, with the {kind} `{name}`")));
+    }
+    // Not every server is tagged with its cluster.
+    let is_namesake =
+        |it: &&Resource| it.is_server() && group.names.iter().any(|name| name.as_str() == it.name);
+    Ok(resources.iter().find(is_namesake).map(|Resource { kind, name, id, .. }| {
+        format!("another storage path has the {kind} `{name}` ({id}) at {driver}, which may be in cluster `{cluster}`")
+    }))
+}
+
+fn refuse(run: &Run<'_>, found: Option<String>) -> Result<(), Failure> {
+    let Some(found) = found else { return Ok(()) };
     if run.args.new {
-        eprintln!("warning: {found}; `--new` creates a second one");
+        eprintln!("warning: {found}; `--new` creates a second cluster");
         return Ok(());
     }
-    Err(Failure::new(found).hint(format!("{LOG_IN}; `--new` creates a second one")))
+    Err(Failure::new(found).hint(format!("{LOG_IN}; `--new` creates a second cluster")))
 }
 
 /// Returns one of a cluster's shared resources if the storage path that created it still has a server. Without a server,

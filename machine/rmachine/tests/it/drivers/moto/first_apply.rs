@@ -26,9 +26,10 @@ fn a_cluster_in_one_vpc_uses_private_addresses_and_is_found_by_its_tag() {
     cloud.eventually("rmachine status --cluster prod");
 
     cloud.prints(&format!("! {FRESH}"), "amazonec2 has a cluster `prod` already");
+    cloud.prints("! rmachine -s fresh apply --dry-run", "amazonec2 has a cluster `prod` already");
     cloud.prints("! rmachine -s fresh apply --new", "Apply this plan?");
     cloud.prints(
-        "sed -i s/prod/test/ cluster.yaml; ! rmachine -s fresh apply",
+        &format!("sed -i s/prod/test/ cluster.yaml; ! {FRESH}"),
         "another storage path has the instance `a`",
     );
     assert_eq!(cloud.ec2("DescribeInstances", "name"), ["running"; 2]);
@@ -43,6 +44,7 @@ fn a_running_cluster_is_neither_doubled_nor_erased() {
     };
     cloud.ok(&format!("{}; {APPLY}", file("<<: *server, hetzner-cluster-network: true")));
     cloud.prints(&format!("! {FRESH}"), "hetzner has a cluster `prod` already");
+    cloud.prints("HCLOUD_TOKEN= rmachine -s fresh apply --dry-run", "hetzner was not searched");
 
     let address = cloud.ok("rmachine ip a");
     for entry in [
