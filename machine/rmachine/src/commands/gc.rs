@@ -92,11 +92,11 @@ fn search(context: &Context, args: &Gc, inventory: &dyn Inventory) -> Result<Vec
     let in_use = ids_in_use(context)?;
     let store = context.store.id()?;
     let unused = resources.into_iter().filter(|resource| !in_use.contains(&resource.machine));
-    // An external driver's servers are its own affair, so only their tags count.
+    // A plugin names the kinds of its resources itself, so any of them may be a server.
     let is_built_in = drivers::BUILT_IN.iter().any(|kind| Some(kind.info().name) == args.driver.as_deref());
-    let selection = Selection::new(unused.collect(), store, |id| {
-        !is_built_in || created::is_recorded(&context.store, id)
-    });
+    let is_server = |resource: &Resource| !is_built_in || resource.is_server();
+    let selection =
+        Selection::new(unused.collect(), store, is_server, |id| created::is_recorded(&context.store, id));
     let mut ours = if args.all_stores { selection.all().to_vec() } else { selection.own() };
     let skipped = selection.all().len() - ours.len();
     if skipped > 0 {

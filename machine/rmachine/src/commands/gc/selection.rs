@@ -16,10 +16,11 @@ impl Selection {
     pub(super) fn new(
         resources: Vec<Resource>,
         store: Uuid,
+        is_server: impl Fn(&Resource) -> bool,
         was_created_here: impl Fn(Uuid) -> bool,
     ) -> Self {
         let is_ours = |server: &Resource| server.store == Some(store) && was_created_here(server.machine);
-        let foreign_servers = resources.iter().filter(|it| it.is_server() && !is_ours(it)).cloned().collect();
+        let foreign_servers = resources.iter().filter(|it| is_server(it) && !is_ours(it)).cloned().collect();
         Self { resources, store, foreign_servers }
     }
 
@@ -73,7 +74,7 @@ mod tests {
         .map(resource)
         .to_vec();
         let own = |resources: &[Resource]| -> Vec<String> {
-            Selection::new(resources.to_vec(), store, |id| id == lost)
+            Selection::new(resources.to_vec(), store, Resource::is_server, |id| id == lost)
                 .own()
                 .into_iter()
                 .map(|it| it.name)
@@ -82,5 +83,8 @@ mod tests {
         assert_eq!(own(&resources), ["lost", "key without a server"]);
         resources.remove(0);
         assert_eq!(own(&resources), ["lost", "key of the copy", "key without a server", "network"]);
+
+        let of_plugin = Selection::new(resources, store, |_| true, |id| id == lost).own();
+        assert_eq!(Vec::from_iter(of_plugin.iter().map(|it| &it.name)), ["lost"]);
     }
 }
