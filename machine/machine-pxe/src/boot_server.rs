@@ -424,7 +424,9 @@ impl BootServer {
     fn boot(&self, known: &Known, request: &Request) -> Result<Boot, String> {
         let base = &self.config.base;
         let selected = self.groups.choose(&request.labels).map_err(|error| error.to_string())?;
-        selected.map_or(Ok(()), |(group, profile)| crate::install::check_own_kernel(group, profile))?;
+        selected.map_or(Ok(()), |(group, profile)| {
+            crate::install::check_own_kernel(&self.groups, group, profile)
+        })?;
         let profile = selected.map(|(_, profile)| profile).filter(|profile| !profile.boot.kernel.is_empty());
         let secret = self
             .update(|inventory| {

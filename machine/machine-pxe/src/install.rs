@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use crate::groups::{Group, Profile};
+use crate::groups::{Group, Groups, Profile};
 
 /// Returns the kernel arguments for the keys `install_disk`, `install_wipe` and `install_again` in the group's
 /// metadata. Each argument is preceded by a space.
@@ -29,13 +29,17 @@ pub(crate) fn arguments(group: &Group) -> Result<String, String> {
 
 /// Fails if the group requests an installation that nothing would perform. A profile with its own kernel gets none of
 /// the [`arguments`], but its templates may read `install_disk`, as those for matchbox do.
-pub(crate) fn check_own_kernel(group: &Group, profile: &Profile) -> Result<(), String> {
-    let has_template = !profile.ignition_id.is_empty() || !profile.generic_id.is_empty();
+pub(crate) fn check_own_kernel(groups: &Groups, group: &Group, profile: &Profile) -> Result<(), String> {
+    // A template that cannot be read is reported when it is requested.
+    let reads_key = |(directory, id): (&str, &String)| {
+        !id.is_empty() && groups.file(directory, id).ok().is_none_or(|text| may_read_key(&text))
+    };
+    let templates = [("ignition", &profile.ignition_id), ("generic", &profile.generic_id)];
     let installs = profile.boot.args.iter().any(|argument| argument.contains("install"));
     if profile.boot.kernel.is_empty()
-        || has_template
         || installs
         || !group.metadata.contains_key("install_disk")
+        || templates.into_iter().any(reads_key)
     {
         return Ok(());
     }
@@ -43,6 +47,11 @@ pub(crate) fn check_own_kernel(group: &Group, profile: &Profile) -> Result<(), S
         "install_disk of group `{}` has no effect, because profile `{}` names a kernel; remove one of them",
         group.id, profile.id
     ))
+}
+
+/// Returns whether a template names the key, or has the machine fetch all of its group's metadata.
+fn may_read_key(template: &str) -> bool {
+    template.to_lowercase().contains("install_disk") || template.contains("/metadata")
 }
 
 /// Parses the value of `install_again` as the id of a reinstallation request. Returns `None` for an invalid id, and for
@@ -76,13 +85,23 @@ mod tests {
     fn a_profile_with_a_kernel_must_have_a_use_for_install_disk() {
         let group = json!({ "profile": "p", "metadata": { "install_disk": "/dev/sda" } });
         let group = serde_json::from_value(group).unwrap();
-        let check = |profile| check_own_kernel(&group, &serde_json::from_value(profile).unwrap());
+        let dir = tempfile::tempdir().unwrap();
+        std::fs::create_dir(dir.path().join("ignition")).unwrap();
+        std::fs::write(dir.path().join("ignition/install.yaml"), "flatcar-install -d {{.install_disk}}")
+            .unwrap();
+        std::fs::write(dir.path().join("ignition/other.yaml"), "{{.hostname}}").unwrap();
+        let mut groups = Groups::default();
+        groups.dir = dir.path().into();
+        let check = |profile| check_own_kernel(&groups, &group, &serde_json::from_value(profile).unwrap());
         assert!(
             check(json!({ "id": "p", "boot": { "kernel": "/k" } })).unwrap_err().contains("names a kernel")
         );
         assert_eq!(
             check(json!({ "id": "p", "boot": { "kernel": "/k" }, "ignition_id": "install.yaml" })),
             Ok(())
+        );
+        assert!(
+            check(json!({ "id": "p", "boot": { "kernel": "/k" }, "ignition_id": "other.yaml" })).is_err()
         );
         assert_eq!(check(json!({ "id": "p" })), Ok(()));
     }

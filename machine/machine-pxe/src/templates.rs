@@ -90,7 +90,7 @@ impl Groups {
         )
     }
 
-    fn file(&self, dir: &str, id: &str) -> Result<String, GroupsError> {
+    pub(crate) fn file(&self, dir: &str, id: &str) -> Result<String, GroupsError> {
         let path = self.dir.join(dir).join(id);
         let broken = |reason: String| GroupsError::Template { path: path.clone(), reason };
         let is_inside =
