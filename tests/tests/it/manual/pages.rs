@@ -113,7 +113,9 @@ impl Story {
                 continue;
             }
             let mut shell = here.as_user("timeout");
-            shell.args([SECONDS_PER_BLOCK, "bash", "-ec", &format!("exec 2>&1\n{}", block.script)]);
+            // Without a terminal, this command reads the reader's answer from standard input.
+            let answer = if block.script.contains("cluster rm --destroy") { "<<< y" } else { "" };
+            shell.args([SECONDS_PER_BLOCK, "bash", "-ec", &format!("exec 2>&1 {answer}\n{}", block.script)]);
             shell.env("SSL_CERT_FILE", hub.ca()).env("RMACHINE_KUBERNETES_DIR", &kubernetes);
             shell.envs(variables.iter().copied());
             // Machines get the default size, as they would for a reader of the manual.

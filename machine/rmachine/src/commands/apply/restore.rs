@@ -85,7 +85,7 @@ fn needs_store(run: &Run<'_>, bucket: &Bucket) -> Result<bool, Failure> {
     let limit = if is_unfinished { ANSWER_TIMEOUT } else { Duration::ZERO };
     eventually(run.context, limit, || Volumes::of(run.context, name)).map_err(|_| {
         Failure::new(format!("this storage path knows a cluster `{name}`, which has no quorum")).hint(format!(
-            "if all of its machines are lost, run `rmachine cluster rm -f {name}` first; otherwise see `rmachine status \
+            "if all of its machines are lost, run `rmachine cluster rm --destroy {name}` first; otherwise see `rmachine status \
              --cluster {name}`"
         ))
     })?;
