@@ -11,6 +11,8 @@ pub(crate) struct Account {
     pub(crate) uid: u32,
     pub(crate) gid: u32,
     pub(crate) groups: Vec<u32>,
+    /// Whether no other user, apart from root, is in the group `gid`.
+    pub(crate) has_private_group: bool,
     pub(crate) home: PathBuf,
     pub(crate) shell: PathBuf,
 }
@@ -28,7 +30,11 @@ fn account(passwd: &str, group: &str, name: &str) -> Option<Account> {
     if shell.ends_with("/nologin") || shell.ends_with("/false") {
         return None;
     }
+    let has_private_group = passwd_file::users(passwd)
+        .filter(|other| other.uid != 0 && other.uid != user.uid)
+        .all(|other| !passwd_file::group_list(group, &other.name, other.gid).contains(&user.gid));
     Some(Account {
+        has_private_group,
         name: name.to_owned(),
         uid: user.uid,
         gid: user.gid,

@@ -28,7 +28,8 @@ pub(crate) fn authorized(
     let principals = certificate.valid_principals();
     let rights = match settings.word("AuthorizedPrincipalsFile") {
         Some(pattern) => {
-            let mut lists = keys::files(account, pattern).into_iter().filter_map(|path| keys::read(&path));
+            let mut lists =
+                keys::files(account, settings, pattern).into_iter().filter_map(|path| keys::read(&path));
             lists.find_map(|list| search(&list, principals, peer, now)).ok_or("AuthorizedPrincipalsFile")?
         }
         None if principals.contains(&account.name) => Rights::default(),

@@ -112,6 +112,7 @@ mod tests {
         let _listener = std::os::unix::net::UnixListener::bind(&socket).unwrap();
         fs::set_permissions(&socket, std::os::unix::fs::PermissionsExt::from_mode(0o660)).unwrap();
         let other_user = Account {
+            has_private_group: false,
             name: "x".into(),
             uid: 54321,
             gid: 54321,

@@ -6,6 +6,7 @@ use std::os::unix::net::UnixDatagram;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use etc_files::sshd::Settings;
 use etc_files::{Disk, Files as _};
 use jiff::Timestamp;
 use russh::keys::ssh_key::{Algorithm, Certificate, PublicKey};
@@ -60,17 +61,18 @@ impl UserLine {
 }
 
 /// Returns the rights of a client that connects from `peer` with the key `offered`. Returns `None` if that key is not
-/// among the account's keys. `patterns` are the arguments of `AuthorizedKeysFile`.
+/// among the account's keys.
 pub(crate) fn authorized(
     account: &Account,
-    patterns: Option<&[String]>,
+    settings: &Settings,
     offered: &PublicKey,
     peer: IpAddr,
 ) -> Option<Rights> {
     let usual = [".ssh/authorized_keys", ".ssh/authorized_keys2"].map(str::to_owned);
-    let patterns = patterns.unwrap_or(&usual).iter().filter(|pattern| *pattern != "none");
+    let patterns =
+        settings.first("AuthorizedKeysFile").unwrap_or(&usual).iter().filter(|pattern| *pattern != "none");
     patterns
-        .flat_map(|pattern| files(account, pattern))
+        .flat_map(|pattern| files(account, settings, pattern))
         .find_map(|path| search(&read(&path)?, offered, peer, &path))
 }
 
@@ -96,7 +98,8 @@ pub(crate) fn entries(text: &str) -> impl Iterator<Item = &str> {
     text.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#'))
 }
 
-pub(crate) fn files(account: &Account, pattern: &str) -> Vec<PathBuf> {
+/// Returns the files that `pattern` names, without those that `StrictModes` refuses.
+pub(crate) fn files(account: &Account, settings: &Settings, pattern: &str) -> Vec<PathBuf> {
     let expand = |part: &str| {
         let part = part.replace("%u", &account.name).replace("%U", &account.uid.to_string());
         part.replace("%h", &account.home.to_string_lossy())
@@ -111,6 +114,7 @@ pub(crate) fn files(account: &Account, pattern: &str) -> Vec<PathBuf> {
     if path.ends_with(".ssh/authorized_keys") {
         files.extend(matching(&format!("{text}.d/*")));
     }
+    files.retain(|file| crate::strict_modes::allows(settings, account, file));
     files
 }
 

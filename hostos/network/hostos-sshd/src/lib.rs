@@ -28,6 +28,7 @@ mod server;
 mod session;
 mod sftp;
 mod stdin;
+mod strict_modes;
 mod terminal;
 
 use std::ffi::OsString;

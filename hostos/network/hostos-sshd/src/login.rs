@@ -93,8 +93,7 @@ impl Attempt {
             Some(certificate) => {
                 crate::certificate::authorized(certificate, &account, &settings, ends.client.ip())?
             }
-            None => keys::authorized(&account, settings.first("AuthorizedKeysFile"), key, ends.client.ip())
-                .ok_or(None)?,
+            None => keys::authorized(&account, &settings, key, ends.client.ip()).ok_or(None)?,
         };
         if account.uid == 0
             && settings.word("PermitRootLogin") == Some("forced-commands-only")

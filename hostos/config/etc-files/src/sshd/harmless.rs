@@ -5,7 +5,7 @@ use super::keywords::{self, Value};
 
 /// Supported keywords that can be skipped without granting any access or rights.
 const NOT_RESTRICTING: &str = "AcceptEnv Banner ClientAliveCountMax ClientAliveInterval LoginGraceTime MaxStartups \
-                               PerSourceMaxStartups SetEnv TrustedUserCAKeys";
+                               PerSourceMaxStartups SetEnv StrictModes TrustedUserCAKeys";
 
 /// Words that select, or seem to select, the clients to which other lines apply.
 const STRUCTURE: [&str; 6] = ["Match", "Include", "Host", "User", "Group", "Address"];

@@ -41,7 +41,7 @@ const KEYWORDS: &[(&str, Value, InMatch)] = &[
     ("AllowGroups DenyGroups AcceptEnv AuthorizedKeysFile", Value::Words, InMatch::Obeyed),
     ("AuthenticationMethods PubkeyAuthOptions", Value::Words, InMatch::Obeyed),
     (
-        "AllowAgentForwarding DisableForwarding PermitTTY PubkeyAuthentication RefuseConnection",
+        "AllowAgentForwarding DisableForwarding PermitTTY PubkeyAuthentication RefuseConnection StrictModes",
         FLAG,
         InMatch::Obeyed,
     ),
@@ -74,7 +74,7 @@ const KEYWORDS: &[(&str, Value, InMatch)] = &[
     (
         "PasswordAuthentication KbdInteractiveAuthentication ChallengeResponseAuthentication PermitEmptyPasswords \
          HostbasedAuthentication GSSAPIAuthentication GSSAPIKeyExchange KerberosAuthentication X11Forwarding PermitTunnel \
-         PermitUserEnvironment PermitUserRC UseDNS UsePAM PrintMotd PrintLastLog StrictModes DebianBanner ExposeAuthInfo \
+         PermitUserEnvironment PermitUserRC UseDNS UsePAM PrintMotd PrintLastLog DebianBanner ExposeAuthInfo \
          StreamLocalBindUnlink RSAAuthentication RhostsAuthentication RhostsRSAAuthentication UseLogin \
          SkeyAuthentication PerSourcePenalties",
         Value::Fixed("no"),

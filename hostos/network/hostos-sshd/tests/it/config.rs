@@ -39,6 +39,21 @@ fn access_rules_keep_clients_out() {
 }
 
 #[test]
+fn keys_that_other_users_can_change_are_refused() {
+    use std::os::unix::fs::PermissionsExt as _;
+
+    let Some(server) = Server::start() else { return };
+    for name in ["home", "home/.ssh", "home/.ssh/authorized_keys"] {
+        let set_mode = |mode| fs::set_permissions(server.path(name), fs::Permissions::from_mode(mode));
+        set_mode(0o777).expect("it exists");
+        assert!(run(&server, "", "", "true").is_none(), "{name}");
+        assert!(run(&server, "StrictModes no", "", "true").is_some(), "{name}");
+        set_mode(0o775).expect("it exists");
+    }
+    assert!(run(&server, "", "", "true").is_some(), "the group has no other member");
+}
+
+#[test]
 fn forwarding_and_sessions_are_limited() {
     let Some(server) = Server::start() else { return };
     let target = TcpListener::bind("127.0.0.1:0").expect("a port");
