@@ -113,6 +113,8 @@ pub(crate) fn apply_with(config: &Config, root: &Root, adjust: Adjust<'_>) -> Re
     // From here on the disks and the root are written.
     let arrays = disks::write(disk_plan, storage)?;
     let mounts = disks::mount(storage, root.path())?;
+    homes::remove_builder_keys(root, &config.passwd.users)
+        .map_err(target("remove the template's ssh keys"))?;
     for home in &new_homes {
         homes::settle(root, &accounts, home).map_err(target("make the home directories"))?;
     }
@@ -194,6 +196,22 @@ mod tests {
         assert!(check_kernel_arguments(&config, "quiet nosmt").is_ok());
         let error = check_kernel_arguments(&config, "quiet").expect_err("it lacks one");
         assert!(error.to_string().ends_with("start the machine with `quiet nosmt`"), "{error}");
+    }
+
+    #[test]
+    fn a_templates_keys_stay_only_in_a_copy_without_keys() {
+        for keys in [vec![], vec!["ssh-ed25519 AAAA ann"]] {
+            let directory = tempfile::tempdir().expect("a temporary directory");
+            let state = directory.path().join("var/lib/hostos");
+            std::fs::create_dir_all(&state).expect("a directory");
+            std::fs::write(directory.path().join("builder"), "ssh-ed25519 BBBB").expect("written");
+            std::fs::write(state.join("template-keys"), "/missing\n/builder").expect("written");
+            let mut config = Config::default();
+            config.passwd.users.push(PasswdUser::with_keys("ann", keys.clone()));
+            apply(&config, &Root::open(directory.path()).expect("it exists")).expect("it applies");
+            assert_eq!(directory.path().join("builder").exists(), keys.is_empty());
+            assert!(!state.join("template-keys").exists());
+        }
     }
 
     #[test]

@@ -10,6 +10,9 @@ use crate::root::{Access, Kind, OpenedPath, Root};
 /// The file for the config's ssh keys. Keys from other sources have their own files.
 pub(crate) const KEYS: &str = ".ssh/authorized_keys.d/ignition";
 
+/// The key files that a template inherited from its builder, one per line. `hostos template` writes this list.
+const BUILDER_KEYS: &str = "/var/lib/hostos/template-keys";
+
 /// Creates, moves or removes a home directory, or changes the ownership of its files. A home is created or moved either
 /// completely or not at all.
 pub(crate) fn settle(root: &Root, accounts: &Accounts, home: &NewHome) -> io::Result<()> {
@@ -107,6 +110,21 @@ fn move_tree(root: &Root, from: &str, to: &str) -> io::Result<()> {
         Some(from) if is_directory(&from) && to.kind()?.is_none() => from.rename_to(&to),
         _ => Ok(()),
     }
+}
+
+/// Removes the keys of a template's builder if any of `users` has keys. Otherwise they stay, since they may be the only
+/// way to log in.
+pub(crate) fn remove_builder_keys(root: &Root, users: &[PasswdUser]) -> io::Result<()> {
+    let Some(list) = root.read(BUILDER_KEYS)? else { return Ok(()) };
+    let list = String::from_utf8_lossy(&list);
+    let has_keys = users.iter().any(|user| !user.ssh_authorized_keys.is_empty());
+    let files = if has_keys { list.as_ref() } else { "" };
+    for path in files.lines().chain([BUILDER_KEYS]) {
+        if let Some(file) = root.find(path)? {
+            file.remove()?;
+        }
+    }
+    Ok(())
 }
 
 /// Writes the ssh keys of the config into the user's home.

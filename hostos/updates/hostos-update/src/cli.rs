@@ -55,6 +55,9 @@ enum Command {
         /// Also remove the authorized ssh keys of all users
         #[arg(long)]
         remove_keys: bool,
+        /// Keep the authorized ssh keys even in copies that get keys of their own
+        #[arg(long, conflicts_with = "remove_keys")]
+        keep_keys: bool,
     },
     /// Copy the system's time to the hardware clock, so that the next boot has it
     SaveClock,
@@ -132,7 +135,9 @@ fn dispatch(command: Command) -> Result<()> {
         Command::Install(args) => install::run(host, args)?,
         Command::Reset(args) => wipe::reset(host, &args)?,
         Command::Erase { yes } => wipe::erase(host, yes)?,
-        Command::Template { yes, remove_keys } => crate::template::run(host, yes, remove_keys)?,
+        Command::Template { yes, remove_keys, keep_keys } => {
+            crate::template::run(host, yes, remove_keys, keep_keys)?
+        }
         Command::SaveClock => {
             hostos_timesync::save_clock().context("cannot write the hardware clock")?;
             "the hardware clock is set".to_owned()

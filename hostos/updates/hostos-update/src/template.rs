@@ -47,11 +47,19 @@ const OBSTACLES: [(&str, &str); 7] = [
     ("/opt/rmachine/owner", "its owner"),
 ];
 
-pub(crate) fn run(host: &Host, is_confirmed: bool, removes_keys: bool) -> Result<String> {
+/// The list of the key files that hostos-provision removes from a copy whose config has keys of its own.
+const BUILDER_KEYS: &str = "/var/lib/hostos/template-keys";
+
+pub(crate) fn run(host: &Host, is_confirmed: bool, removes_keys: bool, keeps_keys: bool) -> Result<String> {
     let files = identity(host, removes_keys)?;
-    for file in login_files(host).iter().filter(|file| !files.contains(file)) {
+    let mut builder_keys = Vec::new();
+    if !removes_keys && !keeps_keys {
+        builder_keys.extend(login_files(host).into_iter().filter(|file| !file.contains('\n')));
+    }
+    for file in &builder_keys {
         eprintln!(
-            "warning: the keys in {file} stay, and may log in to every copy; --remove-keys removes them"
+            "warning: the keys in {file} may log in to every copy whose config has no ssh keys; \
+             --remove-keys removes them"
         );
     }
     ensure!(
@@ -60,6 +68,7 @@ pub(crate) fn run(host: &Host, is_confirmed: bool, removes_keys: bool) -> Result
     );
     // The empty request marks the running slot as good and ends any trial, so that copies boot the running release.
     wipe::request(host, |_| Ok(()))?;
+    replace(&host.path(BUILDER_KEYS), builder_keys.join("\n").as_bytes())?;
     let request = host.path(paths::TEMPLATE_REQUEST);
     replace(&request, files.join("\n").as_bytes())?;
     host.shut_down_soon("poweroff")?;
