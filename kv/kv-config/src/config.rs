@@ -325,6 +325,9 @@ impl Config {
             forced_bump: flags.bump_revision,
         };
         let is_restored = config.take_restored()?;
+        if !is_restored {
+            config.derive_token_from_snapshot();
+        }
         config.take_backup();
         listen_on_advertised_ipv6(&mut config.listen_peer, &config.advertise_peer);
         listen_on_advertised_ipv6(&mut config.listen_client, &config.advertise_client);

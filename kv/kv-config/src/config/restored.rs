@@ -1,6 +1,11 @@
 //! Handles data directories that a restore or backup created. Their settings override the initial cluster flags.
 
-use std::{collections::BTreeMap, path::PathBuf};
+use std::{
+    collections::BTreeMap,
+    fs::File,
+    io::{self, Read as _, Seek as _, SeekFrom},
+    path::{Path, PathBuf},
+};
 
 use kv_api::restored::Restored;
 use kv_offline::seed;
@@ -8,7 +13,20 @@ use kv_offline::seed;
 use super::{Config, ConfigError, parse_cluster, urls};
 use crate::{etcd_dir, role};
 
+const DEFAULT_TOKEN: &str = "etcd-cluster";
+
 impl Config {
+    /// Adds the checksum of `--initial-snapshot` to the default token, so that members from before the restore have
+    /// another cluster id. A token that the user chose stays, because members of earlier releases must agree on it.
+    pub(super) fn derive_token_from_snapshot(&mut self) {
+        // The restore reports a snapshot that cannot be read, and an existing member no longer needs the file.
+        if self.token == DEFAULT_TOKEN
+            && let Some(Ok(fingerprint)) = self.initial_snapshot.as_deref().map(fingerprint)
+        {
+            self.token = format!("{DEFAULT_TOKEN}-{fingerprint:016x}-{}", self.snapshot_bump);
+        }
+    }
+
     /// Uses the snapshot in a data directory that `kvctl backup` created. A backup holds only data, so the flags still
     /// define the cluster.
     pub(super) fn take_backup(&mut self) {
@@ -75,4 +93,13 @@ impl Config {
         self.initial_snapshot = snapshot;
         Ok(true)
     }
+}
+
+/// Reads the start of the SHA-256 checksum with which a snapshot ends.
+fn fingerprint(snapshot: &Path) -> io::Result<u64> {
+    let mut file = File::open(snapshot)?;
+    file.seek(SeekFrom::End(-32))?;
+    let mut bytes = [0; 8];
+    file.read_exact(&mut bytes)?;
+    Ok(u64::from_be_bytes(bytes))
 }

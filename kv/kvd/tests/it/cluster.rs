@@ -158,7 +158,15 @@ fn a_saved_snapshot_begins_a_new_cluster() {
     serves(&two.client);
     assert_eq!(text(&two.client, &["get", "k"]), "k\nv2\n");
     assert_eq!(text(&two.client, &["get", "k", "--rev=2"]), "k\nv1\n");
-    assert!(text(&two.client, &["member", "list"]).contains("new"));
+    let members = text(&two.client, &["member", "list"]);
+    assert!(members.contains("new"));
+
+    // The same flags without the snapshot give other ids.
+    drop(two);
+    std::fs::remove_dir_all(&new.data).expect("it exists");
+    let plain = Member::start(KVD, &new, &["--initial-cluster", &cluster]);
+    serves(&plain.client);
+    assert_ne!(text(&plain.client, &["member", "list"]).split(',').next(), members.split(',').next());
 }
 
 fn form_through_discovery(program: &str) {

@@ -101,11 +101,13 @@ fn members_restored_from_different_snapshots_are_found_out() {
         let layouts = ["a", "b"].map(|member| Layout::new(member, &dir.path().join(name)));
         let cluster = layouts.each_ref().map(|it| format!("{}={}", it.name, it.peer)).join(",");
         let checks = ["--experimental-corrupt-check-time=1s", "--experimental-initial-corrupt-check"];
+        // With the default token, members with different snapshots would not form a cluster.
+        let token = ["--initial-cluster-token", "chosen"];
         [0, 1].map(|at| {
             Member::start(
                 KVD,
                 &layouts[at],
-                &[checks, ["--initial-cluster", &cluster], ["--initial-snapshot", files[at]]].concat(),
+                &[checks, token, ["--initial-cluster", &cluster], ["--initial-snapshot", files[at]]].concat(),
             )
         })
     };
