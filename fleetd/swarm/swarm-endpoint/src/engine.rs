@@ -235,6 +235,20 @@ impl Engine {
         self.while_up(sender.while_up(copy)).await
     }
 
+    /// Copies the image that has this tag on `sender`, and gives the copy the same tag.
+    pub(crate) async fn copy_tagged(&self, sender: &Self, tag: &str) -> Result<()> {
+        let failed = |error: &dyn std::error::Error| ApiError::new(500, error_causes::with_causes(error));
+        let source = sender.client();
+        let receiver = self.client();
+        let copy = async {
+            let image = image_copy::inspect(&source, tag).await.map_err(|error| failed(&error))?;
+            let id = image.ok_or_else(|| failed(&image_copy::CopyError::Missing))?.id;
+            image_copy::copy(&source, &receiver, &id).await.map_err(|error| failed(&error))?;
+            image_copy::tag(&receiver, &id, tag).await.map_err(|error| failed(&error))
+        };
+        self.while_up(sender.while_up(Box::pin(copy))).await
+    }
+
     fn client(&self) -> engine_client::Client {
         let cluster = Arc::clone(&self.cluster);
         let member = lock(&self.member).clone();

@@ -14,8 +14,8 @@
 //!
 //! The tests with real engines are in `tests/swarm-tests`.
 //!
-//! Because the endpoint stores nothing, every manager serves it, even without a quorum. It never copies an image
-//! between machines by itself, because a worker could then run code on a manager.
+//! Because the endpoint stores nothing, every manager serves it, even without a quorum. It never copies a worker's
+//! image to another machine by itself, because a worker could then run code on a manager.
 
 mod api;
 mod client;

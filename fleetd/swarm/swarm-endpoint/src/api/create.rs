@@ -50,7 +50,7 @@ pub(super) async fn create(mut call: Call<'_>) -> Result {
     let mut created = loop {
         match endpoint.engines.with_name(order.name(), order.attempt(endpoint, &engines)).await? {
             Attempt::Created(created) => break created,
-            Attempt::LacksImage(engine) => order.fetch(&engine).await,
+            Attempt::LacksImage(engine) => order.fetch(&engines, &engine).await,
         }
     };
     if order.wants_rescheduling() {
@@ -168,8 +168,8 @@ impl Order {
             .push((format!("the image {} ({remark})", self.config.image), self.holders.clone()));
     }
 
-    async fn fetch(&mut self, engine: &Engine) {
-        let Some((sender, id)) = self.original.take() else { return self.pull(engine).await };
+    async fn fetch(&mut self, engines: &[Arc<Engine>], engine: &Engine) {
+        let Some((sender, id)) = self.original.take() else { return self.pull(engines, engine).await };
         match engine.copy_image(&sender, &self.config.image, &id).await {
             Ok(()) => {
                 // The copy does not get the name, under which it would outlive the next build.
@@ -181,8 +181,8 @@ impl Order {
         }
     }
 
-    async fn pull(&mut self, engine: &Engine) {
-        match transfer::pull(engine, &self.config.image, &self.request).await {
+    async fn pull(&mut self, engines: &[Arc<Engine>], engine: &Engine) {
+        match transfer::pull(engines, engine, &self.config.image, &self.request).await {
             Ok(()) => {
                 self.holders.insert(engine.id.clone());
                 self.require_image("`docker pull` brings it to all machines");
@@ -218,6 +218,7 @@ impl Order {
     /// Translates the request for one engine, which does not understand `MACHINE/NAME`.
     fn request_for(&self, machine: &schedule::Machine) -> Request {
         let mut request = self.request.clone();
+        request.headers.remove(super::login::HEADER);
         let mut document = self.document.clone();
         let prefix = format!("{}/", machine.info.name);
         let host = field(&mut document, "HostConfig");

@@ -9,6 +9,7 @@ mod filters;
 pub(crate) mod guarded;
 mod images;
 mod list;
+mod login;
 mod networks;
 mod survey;
 mod system;

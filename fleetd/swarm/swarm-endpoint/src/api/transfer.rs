@@ -14,8 +14,8 @@ use tokio_stream::StreamExt as _;
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::io::ReaderStream;
 
-use super::Call;
 use super::call::{JSON, client_error, line, note};
+use super::{Call, login};
 use crate::Result;
 use crate::client::{self, Body, Messages, Request, broken, text};
 use crate::engine::Engine;
@@ -35,14 +35,50 @@ pub(super) async fn to_all(mut call: Call<'_>) -> Result {
 }
 
 /// Pulls an image for a request to create a container, with that request's platform and credentials.
-pub(super) async fn pull(engine: &Engine, image: &str, create: &Request) -> Result {
+pub(super) async fn pull(engines: &[Arc<Engine>], engine: &Engine, image: &str, create: &Request) -> Result {
     let has_tag = super::images::repository(image) != image;
     let mut request = Request::post("/images/create")
         .with("fromImage", image)
         .with("tag", if has_tag { "" } else { "latest" })
         .with("platform", create.parameter("platform"));
     request.headers = create.headers.clone();
-    finish(engine, begin(engine, &request, client::full("")).await?).await.map(drop)
+    let pulled = pull_on(engine, &request).await;
+    if !lacks_login(engine, &request, &pulled) {
+        return pulled;
+    }
+    let manager = engines.iter().find(|it| it.is_up() && login::can_pull_for(it, engine, &request));
+    if let Some(manager) = manager {
+        pull_on(manager, &request).await?;
+    }
+    login::copy_pulled(manager.map(Arc::as_ref), engine, &request).await
+}
+
+async fn pull_on(engine: &Engine, request: &Request) -> Result {
+    finish(engine, begin(engine, request, client::full("")).await?).await.map(drop)
+}
+
+/// Returns whether a worker's pull may have failed because it did not get the request's login.
+fn lacks_login(engine: &Engine, request: &Request, outcome: &Result) -> bool {
+    let is_refused = outcome.as_ref().is_err_and(|error| error.status != client::UNREACHABLE);
+    is_refused && !engine.is_manager() && !request.parameter("fromImage").is_empty() && login::is_in(request)
+}
+
+/// Gives a manager's copy of the image to the workers that could not pull it without the login.
+async fn copy_to_workers(request: &Request, outcomes: Answers<Result>) -> Answers<Result> {
+    let pulled = outcomes.iter().filter(|(engine, outcome)| engine.is_manager() && outcome.is_ok());
+    let managers: Vec<Arc<Engine>> = pulled.map(|(engine, _)| Arc::clone(engine)).collect();
+    let mut copies = Vec::new();
+    for (engine, mut outcome) in outcomes {
+        let needs_copy = !managers.is_empty() && lacks_login(&engine, request, &outcome);
+        let manager = managers.iter().find(|it| login::can_pull_for(it, &engine, request)).cloned();
+        copies.push(async move {
+            if needs_copy {
+                outcome = login::copy_pulled(manager.as_deref(), &engine, request).await;
+            }
+            (engine, outcome)
+        });
+    }
+    futures_util::future::join_all(copies).await
 }
 
 /// Runs a download on all `engines`, with one line of progress for each machine.
@@ -68,6 +104,7 @@ async fn download(call: Call<'_>, engines: &[Arc<Engine>]) -> Result {
         }
     };
     let (outcomes, ()) = tokio::try_join!(async { Ok(all.await) }, show).map_err(client_error)?;
+    let outcomes = copy_to_workers(request, outcomes).await;
     if let Some(failure) = failure(&outcomes) {
         reply.send(&line(&failure)).await.map_err(client_error)?;
     }
@@ -136,6 +173,7 @@ async fn distribute(mut archive: ReaderStream<engine_http::Body>, mut outlets: A
 }
 
 async fn begin(engine: &Engine, request: &Request, body: Body) -> Result<Messages> {
+    let request = &login::request_for(engine, request);
     engine
         .while_up(async { client::successful(engine.upload(request, body).await?).await })
         .await
