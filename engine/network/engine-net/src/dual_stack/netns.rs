@@ -112,6 +112,9 @@ impl Netns {
             .ok_or_else(|| NetError::NoBridge(network.bridge.clone()))?;
         let port = BridgePort { bridge, mtu: network.mtu, hairpin: bridged_packets_are_filtered(false) };
         self.add_interface(&mut host, port, endpoint)?;
+        if !network.icc {
+            host.batch(&mut [route::set_group(&endpoint.host_interface, super::nft::NO_ICC_GROUP)])?;
+        }
         // A bridge port forwards IPv6 packets even with IPv6 disabled. With IPv6 enabled, each port has its own routes,
         // and the kernel walks all of them whenever one port changes. The write fails on a kernel without IPv6.
         let _ =

@@ -32,6 +32,13 @@ pub(crate) fn set_up(name: &str) -> Message {
     message
 }
 
+/// Puts an interface into an interface group, on which firewall rules can match.
+pub(crate) fn set_group(name: &str, group: u32) -> Message {
+    let mut message = Message::new(libc::RTM_SETLINK, 0, &[0; 16], format!("set the group of {name}"));
+    message.text(libc::IFLA_IFNAME, name).attribute(libc::IFLA_GROUP, &group.to_ne_bytes());
+    message
+}
+
 /// Takes an interface down, if it exists.
 pub(crate) fn set_down(socket: &mut Socket, name: &str) -> Result<(), NetlinkError> {
     let mut header = link_header(0, false);

@@ -228,6 +228,23 @@ async fn without_icc_only_links_connect() {
     assert!(linked.request(server.address, 81).is_err(), "another port");
     assert!(stranger.request(server.address, 80).is_err(), "without a link");
     assert!(stranger.request(server.address6.unwrap(), 80).is_err(), "by IPv6");
+    let by_link_local = || {
+        let add = |host: &rig::Host, address| {
+            let mut ip = std::process::Command::new("ip");
+            ip.args(["addr", "replace", address, "dev", "eth0", "nodad"]);
+            assert!(host.namespace.run(|| ip.status()).unwrap().success());
+        };
+        add(&server, "fe80::1/64");
+        add(&stranger, "fe80::2/64");
+        stranger.namespace.run(|| {
+            let scope = std::fs::read_to_string("/proc/thread-self/net/if_inet6")?;
+            let line = scope.lines().find(|line| line.ends_with("eth0")).unwrap();
+            let scope = u32::from_str_radix(line.split(' ').nth(1).unwrap(), 16).unwrap();
+            let to = std::net::SocketAddrV6::new("fe80::1".parse().unwrap(), 80, 0, scope);
+            std::net::TcpStream::connect_timeout(&to.into(), std::time::Duration::from_millis(500))
+        })
+    };
+    assert!(by_link_local().is_err(), "by link-local IPv6");
     rig::request(server.address, 81).expect("from the host");
     firewall.remove().unwrap();
 }

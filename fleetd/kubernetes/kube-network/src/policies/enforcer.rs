@@ -3,6 +3,7 @@
 use std::net::{IpAddr, SocketAddrV4};
 
 use engine_net::dual_stack::NetError;
+use engine_net::dual_stack::pods::SourceFilter;
 use engine_net::dual_stack::pods::gate::{Claim, Gate};
 use engine_net::dual_stack::table::{Installed, Table};
 use error_causes::with_causes;
@@ -27,6 +28,7 @@ pub(super) struct Applied {
 pub(super) struct Enforcer {
     agent: Agent,
     state: State,
+    sources: SourceFilter,
 }
 
 enum State {
@@ -38,7 +40,7 @@ enum State {
 
 impl Enforcer {
     pub(super) fn new(agent: Agent) -> Self {
-        Self { agent, state: State::Unknown }
+        Self { agent, state: State::Unknown, sources: SourceFilter::default() }
     }
 
     /// Compiles and installs the policies. If the objects that this needs have not all arrived from the API server yet,
@@ -70,6 +72,8 @@ impl Enforcer {
             return Err(format!("the node's pod range {range} is not IPv4"));
         };
         let mut claims = Gate::new(exec_root).claims().map_err(|error| with_causes(&error))?;
+        let addresses = claims.iter().map(|claim| claim.address).collect();
+        self.sources.apply(addresses).map_err(|error| with_causes(&error))?;
         let dns_listener = SocketAddrV4::new(settings.node_address, settings.dns_port);
         let mut node = Node::new(first..=last, *dns_service, dns_listener);
         for claim in &claims {
@@ -111,6 +115,7 @@ impl Enforcer {
 }
 
 pub(crate) fn remove_tables() -> Result<(), NetError> {
+    SourceFilter::remove()?;
     Installed::new(INTERIM_TABLE).remove()?;
     Installed::new(TABLE).remove()
 }

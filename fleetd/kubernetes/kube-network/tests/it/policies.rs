@@ -70,6 +70,29 @@ fn packets_pass_as_the_model_says_directly_and_through_services() {
 }
 
 #[test]
+fn under_policies_a_pod_sends_only_from_its_own_address() {
+    let Some(mut rig) = Rig::new() else { return };
+    let server = ApiServer::default();
+    rig.start_agents(&server, false);
+    let forger = rig.add_pod("forger");
+    let inbox = rig.pods[0].within(|| UdpSocket::bind("0.0.0.0:9000")).unwrap();
+    inbox.set_read_timeout(Some(SILENCE)).unwrap();
+    forger.shell("ip addr add 10.244.0.200/32 dev eth0");
+    let arrives_from = |address: Ipv4Addr| {
+        let socket = forger.within(|| UdpSocket::bind((address, 0))).unwrap();
+        socket.send_to(b"x", rig.pods[0].at(9000)).unwrap();
+        inbox.recv_from(&mut [0]).is_ok_and(|(_, from)| from.ip() == address)
+    };
+    let forged = Ipv4Addr::new(10, 244, 0, 200);
+    eventually("the forged packet arrives", LIMIT, || arrives_from(forged));
+    // The policy selects no pod, so only the filter of addresses can drop a packet.
+    server.replace("NetworkPolicy", vec![deny_all("absent")]);
+    eventually("the filter", LIMIT, || !arrives_from(forged));
+    forger.shell("ip neigh flush dev eth0");
+    eventually("the pod's own packet arrives", LIMIT, || arrives_from(forger.address));
+}
+
+#[test]
 fn an_isolated_pod_stays_closed_through_restarts_and_answers_only_its_node() {
     let Some(mut rig) = Rig::new() else { return };
     if !test_kit::has("nft") {

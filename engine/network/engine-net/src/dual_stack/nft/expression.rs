@@ -21,6 +21,11 @@ pub(super) enum Expression {
     /// The packet arrived through a bridge, as the packets of containers do.
     InputIsBridge,
     InputIsVeth,
+    /// The input interface is in this interface group.
+    InputGroupIs(u32),
+    OutputGroupIs(u32),
+    /// Matches ARP frames whose sender has this address. It is used in bridge tables.
+    ArpFrom(Ipv4Addr),
     /// Matches if the packet arrived on an interface that has no route back to the packet's source address. It is valid
     /// only before routing.
     SourceIsForged,
@@ -84,6 +89,8 @@ const WORDS: u32 = 8;
 const META_INPUT_NAME: u32 = 6;
 const META_OUTPUT_NAME: u32 = 7;
 const META_INPUT_KIND: u32 = 26;
+const META_INPUT_GROUP: u32 = 21;
+const META_OUTPUT_GROUP: u32 = 22;
 const META_PROTOCOL: u32 = 16;
 const META_ETHERTYPE: u32 = 1;
 const NETWORK_HEADER: u32 = 1;
@@ -105,6 +112,9 @@ impl Expression {
             OutputIs(name, yes) => interface(list, META_OUTPUT_NAME, name, *yes),
             InputIsBridge => interface(list, META_INPUT_KIND, "bridge", true),
             InputIsVeth => interface(list, META_INPUT_KIND, "veth", true),
+            InputGroupIs(group) => meta_equals(list, META_INPUT_GROUP, &group.to_ne_bytes()),
+            OutputGroupIs(group) => meta_equals(list, META_OUTPUT_GROUP, &group.to_ne_bytes()),
+            ArpFrom(address) => arp_sender(list, *address),
             SourceIsForged => {
                 // Look up the route to the source address via the incoming interface, and load that route's output
                 // interface.
@@ -185,6 +195,17 @@ fn interface(list: &mut Message, key: u32, name: &str, yes: bool) {
     padded[..length].copy_from_slice(&name.as_bytes()[..length]);
     meta(list, key, FIRST);
     compare(list, &padded, yes);
+}
+
+fn meta_equals(list: &mut Message, key: u32, value: &[u8]) {
+    meta(list, key, FIRST);
+    compare(list, value, true);
+}
+
+fn arp_sender(list: &mut Message, address: Ipv4Addr) {
+    meta_equals(list, META_ETHERTYPE, &(libc::ETH_P_ARP as u16).to_be_bytes());
+    load(list, FIRST, NETWORK_HEADER, 14, 4);
+    compare(list, &address.octets(), true);
 }
 
 fn expression(list: &mut Message, name: &str, fill: impl FnOnce(&mut Message)) {

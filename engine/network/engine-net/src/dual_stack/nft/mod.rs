@@ -16,6 +16,7 @@ mod published;
 pub(crate) mod resolver;
 mod rules;
 pub(crate) mod senders;
+pub(crate) mod sources;
 pub mod table;
 mod transaction;
 
@@ -33,6 +34,9 @@ pub use monitor::Monitor;
 pub use private_link::PrivateLink;
 use published::Published;
 use rules::{Chain, Circumstances};
+
+/// The interface group of the bridge ports of networks with inter-container communication disabled.
+pub(crate) const NO_ICC_GROUP: u32 = 0x1cc;
 
 /// The name of our table, in the families `ip`, `ip6` and `bridge`.
 pub const TABLE: &str = "engine";

@@ -7,9 +7,9 @@
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-use super::USER_CHAIN;
 use super::expression::Expression::{self, *};
 use super::published::Set;
+use super::{NO_ICC_GROUP, USER_CHAIN};
 use crate::dual_stack::Subnet;
 use crate::dual_stack::model::{Link, Network, Pool};
 
@@ -198,7 +198,8 @@ fn forward(own: &[(&Network, &Pool)]) -> Vec<Vec<Expression>> {
 
 /// Returns the rules for bridges with inter-container communication disabled, whose containers may reach each other
 /// only through links. Such traffic is bridged, so the rules belong to the bridge family. The rules match on addresses,
-/// because not every kernel can match a bridge's name.
+/// because not every kernel can match a bridge's name. Link-local IPv6 addresses do not reveal their network, so the
+/// last rule matches on the group of the containers' interfaces.
 fn between_containers(networks: &[Network], links: &BTreeSet<Link>) -> Vec<Vec<Expression>> {
     let mut chain = Vec::new();
     for network in networks.iter().filter(|network| !network.icc) {
@@ -209,6 +210,9 @@ fn between_containers(networks: &[Network], links: &BTreeSet<Link>) -> Vec<Vec<E
             let carries = Carries(Family::of(subnet.address()));
             chain.push(vec![carries, SourceIn(subnet, true), DestinationIn(subnet, true), Drop]);
         }
+    }
+    if networks.iter().any(|network| !network.icc) {
+        chain.push(vec![Carries(Family::Ip6), InputGroupIs(NO_ICC_GROUP), OutputGroupIs(NO_ICC_GROUP), Drop]);
     }
     chain
 }
@@ -300,7 +304,7 @@ mod tests {
         let networks = [closed, network("br2", "172.18.0.0/16")];
         let chains = chains(&networks, &BTreeSet::from([link]), Circumstances::default());
         let bridge = find(&chains, "forward", Family::Bridge);
-        assert_eq!(bridge.rules.len(), 3);
+        assert_eq!(bridge.rules.len(), 4);
         assert!(bridge.rules[0].contains(&DestinationPort(80)) && bridge.rules[1].contains(&SourcePort(80)));
         assert_eq!(bridge.rules[2].last(), Some(&Drop));
     }

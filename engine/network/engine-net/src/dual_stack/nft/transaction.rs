@@ -85,7 +85,7 @@ pub(super) fn exchange(gone: &Published, new: &Published) -> Result<(), NetError
     commit(batch)
 }
 
-fn is_missing(error: &NetError) -> bool {
+pub(super) fn is_missing(error: &NetError) -> bool {
     matches!(error, NetError::Netlink(error) if lacks(error))
 }
 

@@ -55,7 +55,8 @@ impl PodBridge {
         let pool = Pool::new(range, None, None);
         let own = pool.gateway.map(|gateway| (gateway, range.prefix()));
         let mtu = node.settings.as_ref().map_or(0, |settings| settings.mtu);
-        let network = Network { bridge: BRIDGE.into(), pool: Some(pool), mtu, ..Network::default() };
+        let network =
+            Network { bridge: BRIDGE.into(), pool: Some(pool), mtu, icc: true, ..Network::default() };
         if self.is_current && route::index_of_name(BRIDGE).is_some() {
             return Ok(network);
         }
@@ -114,6 +115,8 @@ pub(super) fn connect(
         ..Endpoint::default()
     };
     namespace.connect(&endpoint, network, DefaultRoutes { ipv4: true, ipv6: false })?;
+    // `SourceFilter` recognises the pod's port by this group.
+    route::open()?.batch(&mut [route::set_group(&endpoint.host_interface, address.to_bits())])?;
     bandwidth.enforce(namespace, &endpoint.host_interface)
 }
 

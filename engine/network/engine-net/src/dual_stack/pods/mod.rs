@@ -31,6 +31,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use serde::{Deserialize, Serialize};
 
 use crate::dual_stack::model::Protocol;
+pub use crate::dual_stack::nft::sources::SourceFilter;
 use crate::dual_stack::{Netns, Subnet};
 use bandwidth::Bandwidth;
 use bridge::PodBridge;
