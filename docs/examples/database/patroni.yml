@@ -19,10 +19,13 @@ postgresql:
   basebackup: { checkpoint: fast }
   parameters:
     unix_socket_directories: /tmp
+    ssl: "on"
+    ssl_cert_file: /tmp/tls.pem
+    ssl_key_file: /tmp/tls.pem
   pg_hba:
     - local all postgres peer
-    - host all all all scram-sha-256
-    - host replication replicator all scram-sha-256
+    - hostssl all all all scram-sha-256
+    - hostssl replication replicator all scram-sha-256
 
 bootstrap:
   initdb: [data-checksums, locale: C.UTF-8]

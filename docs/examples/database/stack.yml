@@ -13,10 +13,11 @@ services:
     configs:
       - { source: patroni, target: /etc/patroni.yml }
       - { source: with-secrets, target: /with-secrets }
-    secrets: [store, password]
-    # Updates wait until PostgreSQL runs. Copying a large database may take hours, and repairs are Patroni's job.
+      - { source: ready, target: /ready }
+    secrets: [store, password, tls]
+    # Updates wait until the member has caught up. Copying a large database may take hours, and repairs are Patroni's job.
     healthcheck:
-      test: [CMD, /usr/lib/postgresql/17/bin/pg_isready, -h, /tmp]
+      test: [CMD, bash, /ready]
       interval: 5s
       retries: 10000
     stop_grace_period: 1m
@@ -25,7 +26,6 @@ services:
       endpoint_mode: dnsrr
       placement:
         constraints: [node.role == manager]
-      # Time for a member to catch up before the next one stops.
       update_config: { parallelism: 1, delay: 15s }
 
   proxy:
@@ -48,7 +48,9 @@ configs:
   patroni: { file: patroni.yml }
   haproxy: { file: haproxy.cfg }
   with-secrets: { file: with-secrets }
+  ready: { file: ready }
 
 secrets:
   store: { external: true, name: "${STORE_SECRET:?name the secret that has the certificate}" }
   password: { external: true, name: db-password }
+  tls: { external: true, name: db-tls }

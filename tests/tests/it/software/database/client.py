@@ -34,7 +34,7 @@ def wait(session: connection) -> None:
 
 @contextlib.contextmanager
 def connect(address: str) -> Iterator[connection]:
-    url = f"postgresql://postgres@{address}/postgres?sslmode=disable&gssencmode=disable"
+    url = f"postgresql://postgres@{address}/postgres?sslmode=require&gssencmode=disable"
     with contextlib.closing(psycopg2.connect(url, async_=True)) as session:
         wait(session)
         yield session

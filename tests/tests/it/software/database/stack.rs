@@ -35,6 +35,7 @@ pub fn deploy(site: &dyn Site, credentials: &str) -> Result<()> {
     })?;
     site.copy_example("database")?;
     site.sh(NODES[0], &format!("echo '{PASSWORD}' | docker secret create db-password -"))?;
+    create_tls_secret(site)?;
     deploy_with(site, credentials)?;
     check(site)?;
     query(site, "create table if not exists rows (id text primary key)").map(drop)
@@ -119,6 +120,16 @@ pub(super) fn logs(site: &dyn Site) -> String {
     NODES
         .map(|node| format!("--- {node}\n{}\n", site.sh(node, script).unwrap_or_else(|it| it.to_string())))
         .concat()
+}
+
+fn create_tls_secret(site: &dyn Site) -> Result<()> {
+    let mut openssl = Command::new("openssl");
+    openssl.args("req -x509 -newkey rsa:2048 -nodes -subj /CN=db -keyout db.key -out db.crt".split(' '));
+    ran(openssl.current_dir(site.dir()))?.stdout_if_ok("openssl")?;
+    let key = std::fs::read_to_string(site.dir().join("db.key"))?;
+    let certificate = std::fs::read_to_string(site.dir().join("db.crt"))?;
+    std::fs::write(site.dir().join("db-tls"), key + &certificate)?;
+    site.sh(NODES[0], "docker secret create db-tls - <db-tls").map(drop)
 }
 
 fn deploy_with(site: &dyn Site, credentials: &str) -> Result<()> {
