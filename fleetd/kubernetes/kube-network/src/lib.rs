@@ -5,7 +5,7 @@
 //! Services, EndpointSlices ── services ── rules ───▶ the table `kube-services`
 //!                                 ├────── flows ───▶ deletion of stale UDP conntrack entries
 //!                                 └────── health ──▶ listeners for `healthCheckNodePort`
-//! NetworkPolicies, Pods ───── policies ────────────▶ the tables `kube-policy` and `kube-sources`, admission of new pods
+//! NetworkPolicies, Pods ───── policies ────────────▶ the tables `kube-policy`, `kube-sources`; pod admission
 //! ```
 //!
 //! All decisions are pure functions of these collections. Packets never pass through this process, and it removes

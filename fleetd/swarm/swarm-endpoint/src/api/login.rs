@@ -1,5 +1,5 @@
-//! Keeps a client's registry login away from workers. A worker pulls without the login. If that fails, it gets a copy of
-//! the image that a manager pulled with the login.
+//! Keeps a client's registry login away from workers. A worker pulls without the login. If that fails, it gets a copy
+//! of the image that a manager pulled with the login.
 
 use engine_image::registry::Auth;
 use swarm_api::ApiError;

@@ -1,7 +1,8 @@
 //! Lets each pod send only from its own address, since network policies recognise pods by their addresses.
 //!
 //! The engine numbers the interface group of a pod's bridge port with the pod's address. A process that knows only the
-//! pods' addresses can therefore write the rules. A port in no group, as an earlier release creates it, is not filtered.
+//! pods' addresses can therefore write the rules. A port in no group, as an earlier release creates it, is not
+//! filtered.
 
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
