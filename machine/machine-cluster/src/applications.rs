@@ -162,12 +162,14 @@ impl<'a> Applications<'a> {
         let authority = Keyring::of(self.context, self.cluster)?.present;
         self.call(async |store| {
             let mut contents = BTreeMap::new();
-            let Some(record) = store.record().await? else { return Ok(contents) };
-            let key = record.data_key(&authority)?;
+            if store.record().await?.is_none() {
+                return Ok(contents);
+            }
+            let keys = store.data_keys(&authority).await?;
             for id in ids {
                 if let Some(sealed) = store.client().get(swarm_store::keys::data(id)).await? {
                     // A secret that cannot be opened is of no use to a service either.
-                    contents.extend(key.open(id, &sealed.value).ok().map(|plain| ((*id).to_owned(), plain)));
+                    contents.extend(keys.open(id, &sealed.value).ok().map(|plain| ((*id).to_owned(), plain)));
                 }
             }
             Ok(contents)
