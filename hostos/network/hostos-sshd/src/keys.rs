@@ -157,10 +157,6 @@ fn search(text: &str, offered: &PublicKey, peer: IpAddr, path: &Path) -> Option<
             continue;
         }
         match Rights::of(options, peer, Timestamp::now()) {
-            // russh verifies the signature, but neither checks its flags nor passes them on.
-            Ok(rights) if rights.needs_touch && is_fido(&key.algorithm()) => {
-                skipped(&"the touch of a FIDO key cannot be checked; add the option no-touch-required");
-            }
             Ok(rights) => return Some(Rights { user: UserLine::of(path, line), ..rights }),
             // The same key may stand on a further line, with other options.
             Err(error) => skipped(&error),
@@ -204,16 +200,6 @@ mod tests {
         assert_eq!(find(&format!("from=\"10.0.0.1\" {KEY}")), None);
         assert_eq!(find(&format!("from=\"10.0.0.1\" {KEY}\n{KEY}")), Some(Rights::default()));
         assert_eq!(find(&format!("no-such-option {KEY}")), None);
-    }
-
-    #[test]
-    fn a_fido_key_needs_no_touch_required() {
-        let key = "sk-ssh-ed25519@openssh.com \
-            AAAAGnNrLXNzaC1lZDI1NTE5QG9wZW5zc2guY29tAAAAILM+rvN+ot98qgEN796jTiQfZfG1KaT0PtFDJ/XFSqtiAAAABHNzaDo=";
-        let offered = parse(key).unwrap();
-        let find = |text: &str| search(text, &offered, IpAddr::from([192, 0, 2, 7]), Path::new("f"));
-        assert_eq!(find(key), None);
-        assert!(find(&format!("no-touch-required {key}")).is_some());
     }
 
     #[test]

@@ -115,6 +115,10 @@ impl Login {
         self.key.user.as_ref()
     }
 
+    pub(crate) fn needs_touch(&self) -> bool {
+        self.key.needs_touch
+    }
+
     pub(crate) fn may_use_terminal(&self) -> bool {
         self.key.terminal && self.settings.word("PermitTTY") != Some("no")
     }

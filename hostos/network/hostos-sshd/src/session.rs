@@ -117,6 +117,10 @@ impl Connection {
         if let Some(line) = login.cluster_user() {
             line.report_login(user, self.ends.client.ip());
         }
+        // russh verifies the signature, but neither checks its flags nor passes them on.
+        if crate::keys::is_fido(credential.algorithm) && login.needs_touch() {
+            warn!(user, "this server cannot check whether the FIDO key was touched");
+        }
         self.logged_in.try_send(login.cluster_user().cloned()).map_err(|_| russh::Error::Disconnect)?;
         self.login = Some(login);
         Ok(Auth::Accept)
