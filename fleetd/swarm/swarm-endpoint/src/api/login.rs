@@ -1,13 +1,12 @@
 //! Keeps a client's registry login away from workers. A worker pulls without the login. If that fails, it gets a copy
-//! of the image that a manager pulled with the login.
+//! of the image that a manager pulled with the login. Only if no copy can serve does the worker get the login.
 
 use engine_image::registry::Auth;
-use swarm_api::ApiError;
 
 use super::images::repository;
 use crate::client::Request;
 use crate::engine::Engine;
-use crate::{Result, lock};
+use crate::lock;
 
 pub(super) const HEADER: &str = "x-registry-auth";
 
@@ -34,20 +33,8 @@ pub(super) fn can_pull_for(manager: &Engine, worker: &Engine, pull: &Request) ->
     manager.is_manager() && (!pull.parameter("platform").is_empty() || architecture(manager) == needed)
 }
 
-/// Copies the image that `manager` has pulled to `worker`.
-pub(super) async fn copy_pulled(manager: Option<&Engine>, worker: &Engine, pull: &Request) -> Result {
-    let Some((manager, name)) = manager.zip(tagged_name(pull)) else {
-        return Err(ApiError::new(
-            500,
-            "the pull failed without your login, which workers do not get. They get a manager's copy instead, which \
-             needs a single tag and a manager of their architecture; or pull on this machine's own engine",
-        ));
-    };
-    worker.copy_tagged(manager, &name).await
-}
-
 /// Returns the name that a pull gives its image, or `None` for a pull by digest or of all tags.
-fn tagged_name(pull: &Request) -> Option<String> {
+pub(super) fn tagged_name(pull: &Request) -> Option<String> {
     let image = pull.parameter("fromImage");
     let tag = pull.parameter("tag");
     if image.contains('@') || tag.contains(':') {

@@ -50,7 +50,16 @@ pub(super) async fn pull(engines: &[Arc<Engine>], engine: &Engine, image: &str, 
     if let Some(manager) = manager {
         pull_on(manager, &request).await?;
     }
-    login::copy_pulled(manager.map(Arc::as_ref), engine, &request).await
+    supply(manager.map(Arc::as_ref), engine, &request).await
+}
+
+/// Copies the image that `manager` has pulled to `worker`. A copy has no digest, and must be of the worker's
+/// architecture, so the worker may have to pull with the login after all.
+async fn supply(manager: Option<&Engine>, worker: &Engine, pull: &Request) -> Result {
+    match manager.zip(login::tagged_name(pull)) {
+        Some((manager, name)) => worker.copy_tagged(manager, &name).await,
+        None => finish(worker, begin_with_login(worker, pull, client::full("")).await?).await.map(drop),
+    }
 }
 
 async fn pull_on(engine: &Engine, request: &Request) -> Result {
@@ -73,7 +82,7 @@ async fn copy_to_workers(request: &Request, outcomes: Answers<Result>) -> Answer
         let manager = managers.iter().find(|it| login::can_pull_for(it, &engine, request)).cloned();
         copies.push(async move {
             if needs_copy {
-                outcome = login::copy_pulled(manager.as_deref(), &engine, request).await;
+                outcome = supply(manager.as_deref(), &engine, request).await;
             }
             (engine, outcome)
         });
@@ -173,7 +182,10 @@ async fn distribute(mut archive: ReaderStream<engine_http::Body>, mut outlets: A
 }
 
 async fn begin(engine: &Engine, request: &Request, body: Body) -> Result<Messages> {
-    let request = &login::request_for(engine, request);
+    begin_with_login(engine, &login::request_for(engine, request), body).await
+}
+
+async fn begin_with_login(engine: &Engine, request: &Request, body: Body) -> Result<Messages> {
     engine
         .while_up(async { client::successful(engine.upload(request, body).await?).await })
         .await
