@@ -84,6 +84,12 @@ impl Restrictions {
 }
 
 impl CertRules {
+    /// Returns whether no client is restricted.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.rules.is_empty()
+    }
+
     pub(crate) fn load(path: &Path) -> Result<Self, CertRulesError> {
         let text = text_input::read(path)
             .map_err(|source| CertRulesError::Read { path: path.to_owned(), source })?;

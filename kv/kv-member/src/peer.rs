@@ -3,6 +3,7 @@
 
 mod hints;
 mod line;
+mod lone_start;
 
 use std::{
     borrow::Cow,
@@ -30,6 +31,7 @@ use crate::{
 };
 use hints::Hints;
 use line::{Lines, Parties};
+pub use lone_start::LoneStart;
 
 /// The reply to calls from a removed member. The peer protocol has no error code for this case, so callers match this
 /// text and it must not change.
@@ -394,6 +396,10 @@ impl PeerService {
         kind: Kind,
         payload: Bytes,
     ) -> Result<Result<Bytes, String>, Status> {
+        let is_for_us = parties.cluster == self.cluster_id && parties.to == self.member_id;
+        if is_for_us && self.peers.lone_start.rejects(self.member.get().map(|(node, _)| node), parties.from) {
+            return Err(Status::unavailable("this member has lost its data"));
+        }
         let (node, lessor) = self.check(parties.cluster, parties.to)?;
         refuse_removed(node, parties.from)?;
         let traffic = self.peers.with(parties.from);

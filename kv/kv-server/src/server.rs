@@ -34,6 +34,7 @@ use crate::{
 pub use readiness::notify_ready;
 
 mod data_dir;
+mod lost_data;
 mod mlock;
 mod readiness;
 mod retained;
@@ -217,6 +218,7 @@ impl Server {
         }
         let identity = kv_bootstrap::identify(&config, &member_dir, is_new).await?;
         let Identity { cluster_id, member_id, .. } = identity;
+        lost_data::check_marker(&config, &member_dir, member_id)?;
         if config.tuning.initial_corrupt_check
             && corruption::suspects(&config, machine.view(), member_id).await.contains(&member_id)
         {
@@ -244,6 +246,10 @@ impl Server {
             }
         }
         let peers = Arc::<Peers>::default();
+        let starts_alone = is_new && lost_data::starts_alone(&config, &identity);
+        if starts_alone {
+            peers.lone_start.watch();
+        }
         let answering_peers = PeerService {
             cluster_id,
             member_id,
@@ -253,6 +259,12 @@ impl Server {
         };
         let peer_port = PeerPort::new(answering_peers, &config);
         kv_listener::listen_all(&config.listen_peer, &config.peer_tls, &peer_port, &mut tasks).await?;
+        let (refuse, refused) = watch::channel(None);
+        if starts_alone {
+            lost_data::listen(&config, &peers, member_id).await?;
+            let error = lost_data::error(&config, member_id);
+            tasks.spawn(lost_data::stop_if_called(peers.clone(), member_dir.clone(), error, refuse.clone()));
+        }
         let client = dial::to_peers(&config).map_err(ServerError::Wire)?;
         let wire = Wire::new(cluster_id, member_id, client, config.election, peers.clone());
         let wire = Arc::new(wire.with_hints(member_dir.join("hints.json")));
@@ -265,7 +277,6 @@ impl Server {
         let lessor = Arc::new(Lessor::new(node.clone()));
         let entry =
             Entry { identity, dir: member_dir, node: node.clone(), lessor: lessor.clone(), answering };
-        let (refuse, refused) = watch::channel(None);
         tasks.spawn(stop_if_removed(wire, node.clone(), refuse.clone()));
         if may_begin {
             entry.begin().await?;

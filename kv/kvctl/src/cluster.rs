@@ -78,7 +78,7 @@ pub(crate) async fn member(
             if reply.members.len() == 2 {
                 eprintln!(
                     "hint: add `{name}` to the first member's --initial-cluster too; otherwise that member starts a new \
-                     cluster if it loses its disk"
+                     cluster if it loses its disk while the others are down"
                 );
             }
         }

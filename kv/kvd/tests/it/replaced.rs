@@ -83,6 +83,54 @@ fn a_member_without_its_data_is_refused_until_it_is_replaced() {
 }
 
 #[test]
+fn a_first_member_without_its_data_is_stopped_by_the_members_that_joined_it() {
+    if !has("etcdctl") {
+        return;
+    }
+    let dir = tempfile::tempdir().expect("temporary directory");
+    let [a, b] = ["a", "b"].map(|name| Layout::new(name, dir.path()));
+    let alone = format!("--initial-cluster=a={}", a.peer);
+    let mut first = Member::start(KVD, &a, &[&alone]);
+    serves(&a.client);
+    assert!(etcdctl(&a.client, &["member", "add", "b", "--peer-urls", &b.peer], "").status.success());
+    let both = format!("{alone},b={}", b.peer);
+    let mut second = Member::start(KVD, &b, &[&both, "--initial-cluster-state=existing"]);
+    serves(&b.client);
+    // Only a voter can lead, and a voter keeps calling the other members.
+    let listed = text(&b.client, &["member", "list"]);
+    let id = listed.lines().find(|line| line.contains(&b.peer)).and_then(|line| line.split(',').next());
+    eventually("the second member leads", Duration::from_secs(30), || {
+        etcdctl(&a.client, &["move-leader", id.expect("listed").trim()], "");
+        crate::cluster::leads(&second)
+    });
+    let is_stopped = |member: &mut Member| {
+        let message = member.error_output();
+        assert!(message.contains("has already been bootstrapped"), "{message}");
+    };
+
+    // A member that other hosts can reach listens before it stores anything.
+    first.kill();
+    empty(&a);
+    let reachable = format!("--listen-peer-urls={}", a.peer.replace("127.0.0.1", "0.0.0.0"));
+    is_stopped(&mut Member::start(KVD, &a, &[&alone, &reachable, "--election-timeout=20000"]));
+    assert!(!a.data.join("member/identity.json").exists());
+
+    // While its peer is down, the member serves. It stops when the peer returns, and stays stopped.
+    second.kill();
+    first.restart();
+    serves(&a.client);
+    assert_eq!(text(&a.client, &["put", "meanwhile", "v"]), "OK\n");
+    second.restart();
+    eventually("the first member stops", Duration::from_secs(30), || first.has_ended());
+    second.kill();
+    is_stopped(&mut first);
+
+    let _forced = Member::start(KVD, &a, &[&alone, "--force-new-cluster"]);
+    serves(&a.client);
+    assert_eq!(text(&a.client, &["get", "meanwhile"]), "meanwhile\nv\n");
+}
+
+#[test]
 fn a_member_that_lost_only_its_log_is_refused_too() {
     if !has("etcdctl") {
         return;
