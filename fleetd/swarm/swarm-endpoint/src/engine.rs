@@ -156,6 +156,9 @@ impl Engine {
                 Err(_) => Health::Down(format!("no answer within {}", go_duration::format(limit))),
             });
             let _ = timeout(limit, self.remove_abandoned()).await;
+            if round == 0 {
+                let _ = timeout(limit, self.note_volumes()).await;
+            }
             sleep(PING_INTERVAL).await;
         }
     }

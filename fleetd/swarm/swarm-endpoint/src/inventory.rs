@@ -66,6 +66,8 @@ pub(crate) struct Inventory {
     pub(crate) containers: Containers,
     /// The cached details by container id, so that each container is inspected once.
     pub(crate) details: BTreeMap<String, Details>,
+    /// The local volumes by name, each with whether a container has been seen to mount it.
+    pub(crate) volumes: BTreeMap<String, bool>,
     /// The repositories of images that users built or committed on the engine through this endpoint.
     pub(crate) built: BTreeSet<String>,
     /// The containers that were removed by force while the engine was down. They are removed from the engine when it
@@ -85,6 +87,8 @@ impl Engine {
             containers.retain(|container| !inventory.abandoned.contains(&container.id));
             let ids: BTreeSet<_> = containers.iter().map(|container| &container.id).collect();
             inventory.details.retain(|id, _| ids.contains(id));
+            let mounts = containers.iter().flat_map(|container| &container.mounts);
+            inventory.volumes.extend(mounts.map(|mount| (mount.name.clone(), true)));
             inventory.containers = Arc::new(containers);
             return Arc::clone(&inventory.containers);
         }

@@ -133,7 +133,8 @@ impl Order {
                 query_all(&scope, &Request::get(format!("/volumes/{name}"))).await.unwrap_or_default();
             self.needs.preferred.push(ids(&copies));
             if copies.iter().all(|(_, volume)| volumes::is_local(volume)) {
-                self.needs.volumes.push((name.to_owned(), volumes::holders(name, &copies).await));
+                let holders = volumes::holders(name, &copies, &engines.known()).await;
+                self.needs.volumes.push((name.to_owned(), holders));
             }
         }
         Ok(())

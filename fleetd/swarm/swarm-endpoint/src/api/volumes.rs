@@ -12,10 +12,10 @@ use swarm_api::volumes::is_local_type;
 use super::Call;
 use super::call::field;
 use super::survey::ids;
-use crate::Result;
 use crate::client::{Request, objects, text};
 use crate::engine::Engine;
 use crate::engines::{Answers, change_all, each, query_all};
+use crate::{Result, lock};
 
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
@@ -57,7 +57,9 @@ pub(super) async fn inspect(mut call: Call<'_>, name: &str) -> Result {
 pub(super) async fn remove(mut call: Call<'_>, name: &str) -> Result {
     let (scope, name) = call.engines.scope(name).await?;
     call.request.path = format!("/volumes/{name}");
-    change_all(&scope, &call.request).await?;
+    for (engine, _) in change_all(&scope, &call.request).await? {
+        lock(&engine.inventory).volumes.remove(name);
+    }
     call.reply(StatusCode::NO_CONTENT, ()).await
 }
 
@@ -66,11 +68,42 @@ pub(super) fn is_local(volume: &Value) -> bool {
     text(volume, "Driver") == "local" && is_local_type(text(&volume["Options"], "type"))
 }
 
-/// Returns the machines whose copy of a volume has data. `docker volume create` puts an empty copy on every machine.
-pub(super) async fn holders(name: &str, copies: &Answers<Value>) -> BTreeSet<String> {
-    if copies.len() < 2 {
+impl Engine {
+    /// Remembers the engine's local volumes for the time when it is down.
+    pub(crate) async fn note_volumes(&self) {
+        let Ok(mut list) = self.query(&Request::get("/volumes")).await else { return };
+        let mut inventory = lock(&self.inventory);
+        let former = std::mem::take(&mut inventory.volumes);
+        for volume in objects(field(&mut list, "Volumes").take()).into_iter().filter(is_local) {
+            let name = text(&volume, "Name");
+            inventory.volumes.insert(name.to_owned(), former.get(name) == Some(&true));
+        }
+    }
+}
+
+/// Returns the machines whose copy of a volume has data. `copies` are the answers of those `engines` that are up. A
+/// machine that is down counts if a container has used its copy, or if no other machine has one.
+pub(super) async fn holders(
+    name: &str,
+    copies: &Answers<Value>,
+    engines: &[Arc<Engine>],
+) -> BTreeSet<String> {
+    let mut found = BTreeSet::new();
+    for engine in engines.iter().filter(|engine| !engine.is_up()) {
+        let was_mounted = lock(&engine.inventory).volumes.get(name).copied();
+        if was_mounted.is_some_and(|was_mounted| was_mounted || copies.is_empty()) {
+            found.insert(engine.id.clone());
+        }
+    }
+    if found.is_empty() && copies.len() < 2 {
         return ids(copies);
     }
+    found.extend(used_copies(name, copies).await);
+    found
+}
+
+/// Returns the machines whose copy is in use or not empty. `docker volume create` puts an empty copy on every machine.
+async fn used_copies(name: &str, copies: &Answers<Value>) -> BTreeSet<String> {
     let engines = Vec::from_iter(copies.iter().map(|(engine, _)| Arc::clone(engine)));
     let mut lists = each(&engines, Engine::containers).await;
     lists.retain(|(_, containers)| containers.iter().any(|it| it.has_volume(name)));

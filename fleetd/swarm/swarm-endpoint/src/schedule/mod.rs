@@ -98,7 +98,7 @@ pub(crate) fn choose(machines: &[Machine], needs: &Needs, settings: Settings, ra
 
 impl Needs {
     /// Returns a volume whose data is on other machines than the one at `index`. A container counts as data, since it
-    /// may not have written yet, and since it is all that is known of a machine that is down.
+    /// may not have written yet.
     pub(crate) fn absent_volume(&self, machines: &[Machine], index: usize) -> Option<&str> {
         let is_absent = |(name, holders): &&(String, BTreeSet<String>)| {
             let has_data = |machine: &Machine| {

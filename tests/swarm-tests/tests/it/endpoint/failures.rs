@@ -22,10 +22,15 @@ fn a_lost_machine_blocks_nothing() {
     client.must(&format!("docker rm once; docker run -d --name db -e constraint:node==node2 {IDLE}"));
     client.must("setsid -f docker events --since 1 > events 2>&1");
     first.wait_for("grep -c 'container start.*node.name=node2' events", "1");
+    client.must(
+        "docker volume create rows; docker create --name w -e constraint:node==node2 -v rows:/v busybox",
+    );
+    client.must("docker rm w");
 
     second.disconnect();
     assert_eq!(client.must("docker ps -a --format '{{.Names}} {{.Status}}'"), "node2/db Host Down");
     client.refuses("docker logs db", "machine node2 is unreachable");
+    client.refuses("docker create -v rows:/v busybox", "node1 does not have the data of the volume rows");
     client.refuses("docker create --name db busybox", "`docker rm -f db` frees the name");
     client.must(&format!("docker rm -f db; docker run -d --name db {IDLE}"));
     assert_eq!(client.ps("-a"), "node1/db");
