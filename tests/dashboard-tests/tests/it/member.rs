@@ -19,10 +19,12 @@ fn browser_of(site: &Site, node: &Node, holder: Holder) -> Browser {
         "set -e; mkdir -p .pki/nssdb profile/Default; cp {}/*.pem .
          openssl pkcs12 -export -in cert.pem -inkey key.pem -out user.p12 -passout pass:test
          certutil -d sql:.pki/nssdb -N --empty-password
-         certutil -d sql:.pki/nssdb -A -n demo -t C,, -i ca.pem
+         openssl s_client -connect {} -CAfile ca.pem -verify_return_error < /dev/null | openssl x509 -out machine.pem
+         certutil -d sql:.pki/nssdb -A -n machine -t P,, -i machine.pem
          pk12util -d sql:.pki/nssdb -i user.p12 -W test
          echo '{}' > profile/Default/Preferences",
         site.path("user").display(),
+        MEMBER.trim_start_matches("https://"),
         json!({"profile": {"content_settings": {"exceptions": choice}}}),
     ));
     Browser::start(node)
