@@ -64,6 +64,8 @@ impl Session {
             session.tasks.spawn(crate::access::keep(session.api.clone()));
             let registry = session.registry.clone();
             session.spawn(async move { swarm_node::hosted::defaults::follow(registry.client()).await });
+            let registry = session.registry.clone();
+            session.spawn(async move { swarm_node::hosted::updates::follow(registry.client()).await });
         }
         session.spawn(session.api.clone().run_rollouts());
         if swarm::hosted::is_main(config) {

@@ -9,7 +9,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::cluster::Cluster;
-use crate::hosted::defaults;
+use crate::hosted::{defaults, updates};
 use crate::restore::keys::{APPLICATIONS, REVOKED, SETTINGS, SSH_ACCOUNTS, TWO_MANAGERS_UPDATE, removed_id};
 use crate::rules::{CLOSED_PREFIXES, CONFINED_WORKERS, OPEN_PREFIXES};
 
@@ -107,6 +107,17 @@ impl Cluster {
 
     pub async fn set_machine_defaults(&self) -> Result<()> {
         Ok(self.client().put(defaults::KEY, "").await.map(drop)?)
+    }
+
+    /// Returns the cluster's settings for automatic [`updates`], or null if it has none.
+    pub async fn update_settings(&self) -> Result<serde_json::Value> {
+        let stored = self.client().get(updates::KEY).await?;
+        Ok(stored.and_then(|pair| serde_json::from_slice(&pair.value).ok()).unwrap_or_default())
+    }
+
+    pub async fn set_update_settings(&self, settings: Option<&serde_json::Value>) -> Result<()> {
+        let text = settings.map(ToString::to_string).unwrap_or_default();
+        Ok(self.client().put(updates::KEY, text).await.map(drop)?)
     }
 
     /// Returns whether either of exactly two managers may restart for an update, although the store then pauses.

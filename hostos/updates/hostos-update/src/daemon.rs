@@ -12,7 +12,7 @@ use nix::sys::inotify::{AddWatchFlags, InitFlags, Inotify};
 use update_core::health::{self, Check, Verdict};
 use update_core::{Settings, paths};
 
-use crate::host::{Host, OWN_KEYS, SETTINGS, now};
+use crate::host::{Host, OF_CLUSTER, OWN_KEYS, SETTINGS, now};
 use crate::logins::{self, Countdown};
 use crate::record::{Pending, Urgency};
 use crate::source::{self, Lookup};
@@ -159,7 +159,7 @@ impl<'a> Daemon<'a> {
             (Err(_), Some(last)) if last.at.elapsed() < settings.interval => return Ok(last.note.clone()),
             (result, _) => result?,
         };
-        let files = [SETTINGS, OWN_KEYS].map(|path| self.host.read(path)).concat();
+        let files = [SETTINGS, OWN_KEYS, OF_CLUSTER].map(|path| self.host.read(path)).concat();
         let inputs = (files, rejected.clone());
         if let Some(last) = self.last_check.as_ref().filter(|last| last.inputs == inputs) {
             let interval =
@@ -293,7 +293,8 @@ fn follow(updater: &mut Updater<'_>, found: Lookup) -> Result<Option<String>> {
 /// Returns the reason for postponing an automatic restart, if there is one. A restart that was announced during the
 /// maintenance window may happen after the window has closed.
 fn postponement(host: &Host, settings: &Settings, is_announced: bool) -> Option<String> {
-    if !settings.restarts {
+    // Without a source, updates were turned off after the download, and their reboot window may be gone too.
+    if !settings.restarts || settings.source.is_none() {
         return Some("waiting for `hostos update apply`".into());
     }
     let closed = settings

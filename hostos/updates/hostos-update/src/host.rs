@@ -21,6 +21,8 @@ pub(crate) const SETTINGS: &str = "/etc/rmachine/update.conf";
 /// The file with the release keys that the machine's owner trusts. These keys replace the image's keys instead of
 /// adding to them, so that the owner can revoke a key.
 pub(crate) const OWN_KEYS: &str = "/etc/rmachine/update-keys.pem";
+/// The cluster's versions of those two files, as the fields `settings` and `keys`. fleetd writes it.
+pub(crate) const OF_CLUSTER: &str = "/var/lib/fleet/tls/updates.json";
 pub(crate) const IMAGE_KEYS: [&str; 2] = ["/usr/lib/rmachine/release.pub", "/usr/lib/rmachine/spare.pub"];
 const STATUS: &str = "/run/hostos/update-status.json";
 const SUPERVISOR_TIMEOUT: Duration = Duration::from_secs(30);
@@ -72,11 +74,24 @@ impl Host {
     }
 
     pub(crate) fn settings(&self) -> Result<Settings> {
-        Settings::parse(&self.user_file(SETTINGS)?.unwrap_or_default()).context(SETTINGS)
+        let text = self.user_file(SETTINGS)?.unwrap_or_default();
+        let own = Settings::parse(&text).context(SETTINGS)?;
+        match self.cluster_file("settings") {
+            // The later of two lines for the same setting counts.
+            Some(shared) => Settings::parse(&format!("{shared}\n{text}")).context(OF_CLUSTER),
+            None => Ok(own),
+        }
+    }
+
+    /// Returns a field of [`OF_CLUSTER`]. A machine that has its own source ignores the cluster's settings and keys.
+    fn cluster_file(&self, field: &str) -> Option<String> {
+        let shared: serde_json::Value = serde_json::from_str(&self.read(OF_CLUSTER)).ok()?;
+        let own = Settings::parse(&self.user_file(SETTINGS).ok()?.unwrap_or_default()).ok()?;
+        if own.source.is_some() { None } else { shared[field].as_str().map(str::to_owned) }
     }
 
     pub(crate) fn trusted_keys(&self) -> Result<Vec<PublicKey>> {
-        match self.user_file(OWN_KEYS)? {
+        match self.user_file(OWN_KEYS)?.or_else(|| self.cluster_file("keys")) {
             Some(text) => PublicKey::parse_all(&text).context(OWN_KEYS),
             None => {
                 Ok(IMAGE_KEYS.iter().filter_map(|path| PublicKey::parse(&self.read(path)).ok()).collect())

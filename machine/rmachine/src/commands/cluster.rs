@@ -14,6 +14,7 @@ mod port;
 mod power;
 mod restore;
 mod rm;
+mod updates;
 mod user;
 
 use std::process::ExitCode;
@@ -91,6 +92,8 @@ enum Action {
     Rotate(Rotate),
     /// Show and apply the safe settings that a cluster lacks
     Harden(harden::Harden),
+    /// Manage the automatic updates of all machines of a cluster
+    Updates(updates::Updates),
     /// Collect versions, status and logs for a bug report, without secrets
     SupportBundle(bundle::Bundle),
     /// Remove an empty cluster, or use --destroy to remove its machines too
@@ -256,6 +259,7 @@ pub(crate) fn run(context: &Context, args: &ClusterArgs) -> Result<ExitCode, Fai
             Ok(ExitCode::SUCCESS)
         }
         Action::Harden(args) => harden::run(context, args),
+        Action::Updates(args) => updates::run(context, args),
         Action::SupportBundle(args) => bundle::run(context, args),
         Action::Rm(args) => rm::run(context, args),
     }

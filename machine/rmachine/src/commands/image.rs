@@ -3,7 +3,7 @@
 pub(crate) mod disk;
 mod installer;
 mod layers;
-mod publish;
+pub(crate) mod publish;
 pub(crate) mod push;
 mod vagrant;
 
@@ -104,7 +104,7 @@ pub(crate) fn run(context: &Context, args: &ImageArgs) -> Result<ExitCode, Failu
         Command::Disk(args) => disk::run(context, args)?,
         Command::Installer(args) => installer::run(context, args)?,
         Command::Publish(args) => publish::run(context, args)?,
-        Command::Keys => publish::print_keys(context)?,
+        Command::Keys => put!("{}", publish::public_keys(context)?),
         Command::Push(args) => return push::run(context, args),
         Command::Rm { images, force } => {
             // All or none: a typing error in the last name removes nothing.

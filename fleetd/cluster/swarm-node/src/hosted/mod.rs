@@ -11,6 +11,7 @@ pub mod own_address;
 pub mod services;
 pub mod settings;
 pub mod stores;
+pub mod updates;
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 

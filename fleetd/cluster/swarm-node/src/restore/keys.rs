@@ -88,6 +88,7 @@ pub(super) const TABLE: &[(&str, Rule)] = &[
     (OPEN_PREFIXES, Rule::Both),
     (TWO_MANAGERS_UPDATE, Rule::Both),
     (crate::hosted::defaults::KEY, Rule::Both),
+    (crate::hosted::updates::KEY, Rule::Both),
     (SSH_ACCOUNTS, Rule::Both),
     (MACHINE_LIST, Rule::Present),
     (MACHINE_OPTIONS, Rule::Present),

@@ -11,7 +11,7 @@ use update_core::{Slot, Version};
 
 use super::{Machine, new_key};
 use crate::commands::{self, Apply};
-use crate::host::{OWN_KEYS, now};
+use crate::host::{OF_CLUSTER, OWN_KEYS, SETTINGS, now};
 
 /// Serves the machine's release source over HTTP, with support for range requests. Returns the URL and a channel that
 /// receives each request. A path without a file gets FleetLock's `lock_held` error.
@@ -57,6 +57,24 @@ fn only_trusted_keys_count_and_the_owners_replace_the_images() {
     assert!(commands::check(&machine.host).is_err());
     machine.publisher().commit(&foreign, None).unwrap();
     assert!(commands::check(&machine.host).unwrap().ends_with("is available"));
+}
+
+#[test]
+fn the_clusters_settings_and_keys_apply_unless_the_machine_has_its_own() {
+    let machine = Machine::new();
+    let of_cluster = [new_key()];
+    machine.publish("2.0.0");
+    machine.publisher().commit(&of_cluster, None).unwrap();
+    let settings = format!("SOURCE={}\nREBOOT_STRATEGY=off\nTRIES=1\n", machine.source().display());
+    let shared = serde_json::json!({ "settings": settings, "keys": of_cluster[0].public_pem() });
+    machine.write(OF_CLUSTER, &shared.to_string());
+    machine.assert_stays("is not signed by a trusted key");
+
+    machine.write(SETTINGS, "TRIES=2");
+    assert_eq!(machine.host.settings().unwrap().tries, 2);
+    machine.assert_stays("pending");
+    fs::remove_file(machine.host.path(OF_CLUSTER)).unwrap();
+    machine.assert_stays("waiting for `hostos update apply`");
 }
 
 #[test]

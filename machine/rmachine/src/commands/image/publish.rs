@@ -109,13 +109,14 @@ pub(super) fn run(context: &Context, args: &Publish) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Prints the public keys that machines must trust.
-pub(super) fn print_keys(context: &Context) -> Result<(), Failure> {
+/// Returns the public keys that machines must trust.
+pub(crate) fn public_keys(context: &Context) -> Result<String, Failure> {
     let dir = own_keys(context)?;
+    let mut keys = String::new();
     for name in KEY_NAMES {
-        put!("{}", String::from_utf8_lossy(&machine_store::read(&dir.join(name).with_extension("pub"))?));
+        keys.push_str(&String::from_utf8_lossy(&machine_store::read(&dir.join(name).with_extension("pub"))?));
     }
-    Ok(())
+    Ok(keys)
 }
 
 fn release(context: &Context, args: &Addition) -> Result<(Release, Arch), Failure> {

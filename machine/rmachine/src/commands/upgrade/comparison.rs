@@ -62,7 +62,10 @@ pub(crate) fn undoes_own_update(machine: &Machine, from: &str, to: &str) -> Resu
     if !is_downgrade(from, to) {
         return Ok(false);
     }
-    Ok(!shell(machine)?.root("grep -s '^ *SOURCE=.' /etc/rmachine/update.conf || true")?.is_empty())
+    let of_cluster = swarm_node::hosted::updates::FILE;
+    let command =
+        format!("grep -s '^ *SOURCE=.' /etc/rmachine/update.conf || ls {of_cluster} 2> /dev/null || true");
+    Ok(!shell(machine)?.root(&command)?.is_empty())
 }
 
 fn is_downgrade(from: &str, to: &str) -> bool {

@@ -104,6 +104,12 @@ fn workers_stay_in_their_role(cloud: &Cloud) {
     cloud.prints(&format!("! {}", put("/config/a")), "--worker-prefix");
     cloud.prints("rmachine cluster harden prod --skip encryption", "hardened already");
     cloud.eventually("rmachine ssh w test -e /etc/docker/limit-logs");
+
+    cloud.ok("rmachine cluster updates set prod SOURCE=/srv/releases");
+    cloud.prints("rmachine cluster updates show prod", "BEGIN PUBLIC KEY");
+    cloud.eventually("rmachine ssh w sudo grep -q /srv/releases /var/lib/fleet/tls/updates.json");
+    cloud.ok("rmachine cluster updates off prod");
+    cloud.eventually("! rmachine ssh w sudo test -e /var/lib/fleet/tls/updates.json");
 }
 
 #[test]
