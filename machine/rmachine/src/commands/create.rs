@@ -3,6 +3,7 @@
 
 mod demotion;
 pub(crate) mod engine;
+mod firewall;
 mod flags;
 pub(super) mod from_file;
 mod kubernetes;
@@ -40,7 +41,20 @@ use prepare::Prepared;
 
 use crate::start::{bring_up, bring_up_with};
 
+/// Runs the command `create` itself, which is stricter about a config than the commands that call [`run`].
+pub(crate) fn run_command(context: &Context, args: &Create) -> Result<ExitCode, Failure> {
+    run_with(context, args, firewall::check)
+}
+
 pub(crate) fn run(context: &Context, args: &Create) -> Result<ExitCode, Failure> {
+    run_with(context, args, |_| Ok(()))
+}
+
+fn run_with(
+    context: &Context,
+    args: &Create,
+    check_config: fn(&hostos_config::Config) -> Result<(), Failure>,
+) -> Result<ExitCode, Failure> {
     progress::follow_docker_machine();
     scaled_timeout::set(args.ready_limit());
     let kind = drivers::find(&args.driver)?;
@@ -77,6 +91,7 @@ pub(crate) fn run(context: &Context, args: &Create) -> Result<ExitCode, Failure>
         .map(|path| ignition::read_with(path, args.files_dir.as_deref()))
         .transpose()?;
     engine::check(kind, args, extra.as_ref())?;
+    extra.as_ref().map_or(Ok(()), check_config)?;
     if let Some(cluster) = args.cluster_name() {
         moved::follow_cluster(context, &cluster);
     }

@@ -113,7 +113,7 @@ commands! {
     /// Attach to the serial console of a machine
     Console(console::Console) => console::run,
     /// Create machines, alone or as a cluster
-    Create(Box<create::Create>) => |context, args| create::run(context, args),
+    Create(Box<create::Create>) => |context, args| create::run_command(context, args),
     /// Open a dashboard of machines and clusters in a browser
     Dashboard(dashboard::Dashboard) => dashboard::run,
     /// Run a Compose project on a cluster
