@@ -20,9 +20,11 @@ use super::{ServerError, StopReason};
 /// The file that keeps a stopped member from serving again when its service manager restarts it.
 const MARKER: &str = "superseded";
 
-/// Returns whether a member with an empty log is about to bootstrap an empty cluster of one.
+/// Returns whether a member with an empty log is about to bootstrap an empty cluster of one. Certificate rules mark a
+/// store whose members fleetd manages, and there a former member must not stop a new cluster at the same address.
 pub(super) fn starts_alone(config: &Config, identity: &Identity) -> bool {
-    identity.initial_members.len() == 1 && config.initial_snapshot.is_none() && !config.force_new_cluster
+    let is_deliberate = config.initial_snapshot.is_some() || config.force_new_cluster;
+    identity.initial_members.len() == 1 && !is_deliberate && config.cert_rules.is_empty()
 }
 
 /// Refuses a member that was stopped before, unless the user forces a new cluster.
@@ -39,10 +41,9 @@ pub(super) fn check_marker(config: &Config, member_dir: &Path, id: u64) -> Resul
 
 /// Listens for one election timeout before the member accepts writes. Running members call it within that time.
 ///
-/// The wait is skipped where it is unlikely to help: on loopback, and with certificate rules, which mark a store whose
-/// members fleetd manages.
+/// The wait is skipped on loopback, where it is unlikely to help.
 pub(super) async fn listen(config: &Config, peers: &Peers, id: u64) -> Result<(), BootstrapError> {
-    if !config.cert_rules.is_empty() || config.listen_peer.iter().all(|url| is_local(url)) {
+    if config.listen_peer.iter().all(|url| is_local(url)) {
         return Ok(());
     }
     match tokio::time::timeout(config.election, peers.lone_start.called_by_former_peer()).await {
