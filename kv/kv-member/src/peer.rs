@@ -264,6 +264,7 @@ impl Transport for Wire {
             let answer = answer.inspect_err(|error| {
                 self.hints.reload();
                 if error.get_ref().is_some_and(|source| source.is::<RemovedError>()) {
+                    self.peers.is_dismissed.store(true, Ordering::Relaxed);
                     self.removed.notify_one();
                 }
                 if traffic.not_sent() {

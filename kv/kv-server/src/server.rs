@@ -329,12 +329,8 @@ impl Server {
             while !self.core.node.view().was_removed(id).unwrap_or(false) {
                 pace.next_turn(REMOVED_EACH, true).await;
             }
-            // The others may have no quorum of their own until the voters have changed.
-            let deadline = tokio::time::Instant::now() + self.core.config.election * 10;
-            while self.core.node.is_leader() && tokio::time::Instant::now() < deadline {
-                tokio::time::sleep(REMOVED_EACH).await;
-            }
-            // Give the other members time to learn that this member has received its removal.
+            self.core.await_dismissal(id).await;
+            // Give the request that removed this member time for its response.
             tokio::time::sleep(Duration::from_secs(1)).await;
             StopReason::Removed
         };

@@ -16,7 +16,7 @@ use kv_api::{
     internal::op,
 };
 use kv_raft::{Kind, Node, is_quorum};
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 use tonic::{Request, Response, Status};
 
 use super::storage;
@@ -29,6 +29,27 @@ const RETRY_DELAY: Duration = Duration::from_millis(50);
 const HEARD_WITHIN: Duration = Duration::from_secs(1);
 
 pub struct Members(pub Arc<Core>);
+
+impl Core {
+    /// Waits until the others can do without the vote of the removed member `id`, or for ten election timeouts. Raft's
+    /// voters change only after the removal, and that change still needs the member's vote.
+    pub async fn await_dismissal(&self, id: u64) {
+        let node = &self.node;
+        let wait = async {
+            while id != node.id() && node.replicates_to(id) {
+                sleep(RETRY_DELAY).await;
+            }
+            // A removed member need not receive the last change. It learns of it when the leader refuses a read.
+            while id == node.id() && node.votes() && !self.peers.is_dismissed.load(Ordering::Relaxed) {
+                drop(timeout(self.config.election / 2, node.linearizable()).await);
+                sleep(RETRY_DELAY).await;
+            }
+        };
+        if timeout(self.config.election * 10, wait).await.is_err() {
+            tracing::warn!(member = format!("{id:x}"), "the removed member may still be a voter");
+        }
+    }
+}
 
 impl Members {
     fn core(&self) -> &Arc<Core> {
@@ -47,7 +68,7 @@ impl Members {
     /// Lists the members after a membership change. First waits briefly for this member to apply the change.
     async fn list_after(&self) -> Result<Vec<Member>, Status> {
         // Without a quorum this member cannot catch up. It then returns the list that it has.
-        let _ = tokio::time::timeout(HEARD_WITHIN, self.core().view(false)).await;
+        let _ = timeout(HEARD_WITHIN, self.core().view(false)).await;
         self.list()
     }
 
@@ -216,12 +237,8 @@ impl cluster_server::Cluster for Members {
             self.check_quorum_without(id, &voters).await?;
         }
         self.core().propose(op::Op::MemberRemove(id)).await?;
-        // The caller may stop the member next, and the change of voters may still need its vote.
-        let node = &self.core().node;
-        let deadline = Instant::now() + self.core().config.election * 3;
-        while id != node.id() && node.replicates_to(id) && Instant::now() < deadline {
-            sleep(RETRY_DELAY).await;
-        }
+        // The caller may stop the member next.
+        self.core().await_dismissal(id).await;
         Ok(Response::new(MemberRemoveResponse { header: self.header(), members: self.list_after().await? }))
     }
 

@@ -170,6 +170,8 @@ pub struct Peers {
     pub(crate) failed_heartbeats: AtomicU64,
     pub(crate) snapshots_sent: Activity,
     pub(crate) snapshots_received: Activity,
+    /// Whether a peer has refused a call because this member was removed.
+    pub(crate) is_dismissed: AtomicBool,
     /// Reports callers that show that this member has lost its data.
     pub lone_start: crate::peer::LoneStart,
 }

@@ -112,6 +112,29 @@ fn a_member_joins_learns_and_votes_and_another_leaves() {
 }
 
 #[test]
+fn a_leader_that_has_removed_itself_can_be_killed_at_once() {
+    if !has("etcdctl") {
+        return;
+    }
+    let dir = tempfile::tempdir().expect("temporary directory");
+    let [a, b] = ["a", "b"].map(|name| Layout::new(name, dir.path()));
+    let both = format!("--initial-cluster=a={},b={}", a.peer, b.peer);
+    let mut members = [&a, &b].map(|layout| Member::start(KVD, layout, &[&both]));
+    members.iter().for_each(|member| serves(&member.client));
+    members.sort_by_key(leads);
+    let [follower, leader] = &mut members;
+    let listed = text(&leader.client, &["member", "list"]);
+    let id =
+        listed.lines().find(|line| line.contains(&leader.client)).and_then(|line| line.split(',').next());
+    let removed = text(&leader.client, &["member", "remove", id.expect("listed")]);
+    leader.kill();
+    assert!(removed.contains("removed from cluster"), "{removed}");
+    eventually("the other member serves alone", Duration::from_secs(20), || {
+        equal!(text(&follower.client, &["put", "k", "v"]), "OK\n")
+    });
+}
+
+#[test]
 fn the_leader_follows_a_member_to_its_new_peer_urls() {
     if !has("etcdctl") {
         return;
