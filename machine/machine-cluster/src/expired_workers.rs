@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use fleet_join::{Issued, Member, MemberPage, MemberRole};
+use fleet_join::{CertificateRole, Issued, Member, MemberPage, MemberRole};
 use machine_control::context::Context;
 use machine_control::failure::{self, Failure};
 use machine_control::machine::Machine;
@@ -31,7 +31,7 @@ pub fn renew(context: &Context, machine: &Machine) {
         && machine.record.is_complete()
         && machine.can_be_provisioned()
         && let Ok(Some(record)) = cluster::find(context, cluster)
-        && let Some(member) = record.members.get(name).filter(|member| member.worker && member.complete)
+        && let Some(member) = record.members.get(name).filter(|member| member.complete)
         && let Some((shell, expired)) = expired_certificate(machine)
     {
         let renewed = check_membership(context, cluster, machine, &expired).and_then(|()| {
@@ -46,11 +46,15 @@ pub fn renew(context: &Context, machine: &Machine) {
     }
 }
 
-/// Returns the machine's certificate if it has expired by both clocks. One wrong clock must not cause a renewal.
+/// Returns a worker's certificate if it has expired by both clocks. One wrong clock must not cause a renewal.
 fn expired_certificate(machine: &Machine) -> Option<(Shell, Issued)> {
     let shell = ssh::shell(machine).ok()?;
     let output = shell.root("cat /var/lib/fleet/tls/cert.pem && echo && date +%s").ok()?;
-    let issued = Issued::of(&CertificateDer::from_pem_slice(output.as_bytes()).ok()?)?;
+    let certificate = CertificateDer::from_pem_slice(output.as_bytes()).ok()?;
+    let CertificateRole::Machine { role: MemberRole::Worker, .. } = CertificateRole::of(&certificate)? else {
+        return None;
+    };
+    let issued = Issued::of(&certificate)?;
     let now = OffsetDateTime::now_utc().unix_timestamp().min(output.lines().last()?.parse().ok()?);
     (issued.valid_until < now).then_some((shell, issued))
 }

@@ -66,15 +66,16 @@ pub(in crate::commands) fn gather(
     let Some(openings) = hardening::openings(context, name, member)? else { return Ok(None) };
     let record = cluster::load(context, name)?;
     let is_local = Network::of(&record).assigns_addresses();
-    let managers = record.members.values().filter(|member| !member.worker).count();
     let mut facts = hardening::in_store(context, name, async |store| {
+        // The record does not know the machines' roles.
+        let managers = store.client().members().await?.len();
         Ok(Facts {
             cluster: name.to_string(),
             has_stuck_managers: !is_local && managers == 2 && !store.do_two_managers_update().await?,
             is_creator: !keys::is_login(&context.store.cluster(name)),
             openings,
             older,
-            has_workers: record.members.values().any(|member| member.worker),
+            has_workers: record.members.len() > managers,
             addresses: record.members.values().map(|member| member.address).collect(),
             has_machine_defaults: store.has_machine_defaults().await?,
             are_keys_closed: store.are_keys_closed().await?,
