@@ -60,7 +60,9 @@ fn a_worker_may_do_with_each_key_what_its_daemon_needs() {
         ]
     }) {
         assert_eq!(may(worker, &keys.text(&key)), should(&key), "{key:?}");
-        assert_eq!(may(READ_ONLY, &keys.text(&key)), (should(&key).0, false), "{key:?}");
+        // A unit's variables may be passwords.
+        let is_unit = matches!(key, Key::Unit(_) | Key::Global(_) | Key::Previous(_));
+        assert_eq!(may(READ_ONLY, &keys.text(&key)), (should(&key).0 && !is_unit, false), "{key:?}");
         // Workers also fetch the fleet with a single range read, so the range must contain no key that they may not
         // read.
         let (first, end) = keys.fleet();

@@ -85,8 +85,10 @@ fn under_policies_a_pod_sends_only_from_its_own_address() {
     };
     let forged = Ipv4Addr::new(10, 244, 0, 200);
     eventually("the forged packet arrives", LIMIT, || arrives_from(forged));
-    // The policy selects no pod, so only the filter of addresses can drop a packet.
-    server.replace("NetworkPolicy", vec![deny_all("absent")]);
+    // The policy is in another namespace, so only the filter of addresses can drop a packet.
+    let mut policy = deny_all("absent");
+    policy["metadata"]["namespace"] = "other".into();
+    server.replace("NetworkPolicy", vec![policy]);
     eventually("the filter", LIMIT, || !arrives_from(forged));
     forger.shell("ip neigh flush dev eth0");
     eventually("the pod's own packet arrives", LIMIT, || arrives_from(forger.address));

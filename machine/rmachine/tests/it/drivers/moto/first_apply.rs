@@ -44,7 +44,9 @@ fn a_running_cluster_is_neither_doubled_nor_erased() {
     };
     cloud.ok(&format!("{}; {APPLY}", file("<<: *server, hetzner-cluster-network: true")));
     cloud.prints(&format!("! {FRESH}"), "hetzner has a cluster `prod` already");
-    cloud.prints("HCLOUD_TOKEN= rmachine -s fresh apply --dry-run", "hetzner was not searched");
+    let dry_run = "rmachine -s fresh apply --dry-run";
+    cloud.prints(&format!("! {dry_run}"), "hetzner has a cluster `prod` already");
+    cloud.prints(&format!("HCLOUD_ENDPOINT=http://127.0.0.1:1 {dry_run}"), "hetzner was not searched");
 
     let address = cloud.ok("rmachine ip a");
     for entry in [

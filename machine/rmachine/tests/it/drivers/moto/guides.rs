@@ -47,7 +47,7 @@ fn the_cloud_guide_serves_a_page() {
         cloud.eventually(&format!("curl -s -m 5 $(rmachine ip {name}) | grep Welcome"));
     }
 
-    run(&cloud, &format!("{owner}; echo y > answer; exec < answer"), &remove);
+    run(&cloud, &format!("{owner}\necho y > answer; exec < answer"), &remove);
     for collection in ["servers", "firewalls", "networks"] {
         cloud.prints(&format!("curl -sS $HCLOUD_ENDPOINT/{collection}"), "[]");
     }

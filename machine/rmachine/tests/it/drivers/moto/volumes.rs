@@ -128,6 +128,9 @@ fn a_backup_undoes_a_mistake(cloud: &Cloud) {
 fn a_healthy_server_hands_its_volumes_over(cloud: &Cloud) {
     write(cloud, "shop_pgdata", "third");
     cloud.ok("sed -i '/\\[b\\]/d' cluster.yaml");
+    // `volume rm` has left the files of this volume.
+    cloud.prints(&format!("! {APPLY} --prune"), "add `--destroy-volume earlier@b`");
+    cloud.ok("rmachine ssh b docker volume rm earlier");
     cloud.prints(&format!("{APPLY} --prune"), "shop_pgdata (used by shop_db) moves from b");
     service_reads(cloud, "rmachine", "third");
 }

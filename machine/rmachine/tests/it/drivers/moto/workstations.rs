@@ -232,8 +232,9 @@ fn a_colleague_controls_the_machines(cloud: &Cloud) {
     cloud.ok("rmachine cluster leave -f x");
     lists(cloud, ".rmachine", "a w");
     cloud.prints("rmachine -s first status --cluster prod", "`x` was removed from cluster `prod`");
-    cloud
-        .ok("rmachine -s first ssh x sudo cat /root/.ssh/authorized_keys > keys; ! grep rmachine-user= keys");
+    cloud.ok(
+        "rmachine -s first ssh x sudo cat /var/root/.ssh/authorized_keys > keys; ! grep rmachine-user= keys",
+    );
     cloud.ok("rmachine -s first ssh x sudo test ! -e /var/lib/fleet/tls; rmachine -s first rm -y x");
 }
 
@@ -328,8 +329,9 @@ fn adopted_hosts_outlive_a_destroyed_cluster_without_its_keys() {
     cloud.ok("rmachine cluster login $(rmachine -s first cluster user add prod ops --role admin)");
     cloud.eventually("rmachine ssh a true; rmachine ssh v true; rmachine ssh w true");
     cloud.ok("rmachine rm -y v");
-    cloud
-        .ok("rmachine -s first ssh v sudo cat /root/.ssh/authorized_keys > keys; ! grep rmachine-user= keys");
+    cloud.ok(
+        "rmachine -s first ssh v sudo cat /var/root/.ssh/authorized_keys > keys; ! grep rmachine-user= keys",
+    );
     cloud.prints("echo y | rmachine cluster rm --destroy prod", "w keeps running with its data");
     for (name, _) in hosts {
         cloud.ok(&format!("rmachine -s first ssh {name} sudo test ! -e /var/lib/fleet/tls"));
