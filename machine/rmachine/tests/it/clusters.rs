@@ -150,6 +150,9 @@ fn answer(members: &Members, own: u64, request: &Request) -> (u16, String) {
         let problems = members.lock().unwrap().get(&own).map(|member| member.problems.clone());
         return (200, json!({ "problems": problems }).to_string());
     }
+    if request.path == "/fleet/v1/access/features" {
+        return (200, "[]".to_owned());
+    }
     let must_wait = |_: &u32| {
         let members = members.lock().unwrap();
         let is_slow = request.path.starts_with("/fleet/") && members.get(&own).is_some_and(|it| it.is_slow);
