@@ -68,6 +68,11 @@ pub(crate) fn check_domain(text: &str) -> Result<(), String> {
 /// Validates a mirror, which is `URL` for Docker Hub or `REGISTRY=URL`.
 pub(crate) fn check_mirror(text: &str) -> Result<(), String> {
     let Some((registry, url)) = text.split_once('=').filter(|(registry, _)| !registry.contains('/')) else {
+        if text.contains("=http://") || text.contains("=https://") {
+            return Err(
+                "invalid mirror: in REGISTRY=URL, the registry has neither a scheme nor a path".into()
+            );
+        }
         return check_mirror_url(text);
     };
     // Only such a name can be the registry in an image's reference.
@@ -274,6 +279,7 @@ mod tests {
         }
         check_mirror("https://mirror.example:5000/path/").unwrap();
         check_mirror("quay.io=https://mirror.example/v2/quay").unwrap();
+        check_mirror("https://quay.io=https://mirror.example").unwrap_err();
         for wrong in ["*=https://m", "quay=https://m", "=https://m", "quay.io=m", "quay.io=https://u:p@m"] {
             check_mirror(wrong).unwrap_err();
         }
