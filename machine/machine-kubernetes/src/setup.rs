@@ -275,6 +275,18 @@ pub fn problems(managers: &[Manager], limit: Duration) -> Vec<String> {
     all.unwrap_or_default().concat()
 }
 
+/// Returns whether a manager reports that kubed or one of Kubernetes' programs does not run. A node that is not ready
+/// does not count, since it may only lack its CNI plugin, and neither does a manager that does not answer.
+#[must_use]
+pub fn has_stopped_program(managers: &[Manager], limit: Duration) -> bool {
+    let one = async |manager: &Manager| {
+        let status = tokio::time::timeout(limit, async { manager.connect().await?.status().await }).await;
+        matches!(status, Ok(Ok(status)) if status.problems.iter().any(|problem| problem.part != "node"))
+    };
+    let all = block_on(&Cancel::default(), async { Ok(join_all(managers.iter().map(one)).await) });
+    all.unwrap_or_default().contains(&true)
+}
+
 /// Waits until a node that is being drained runs only DaemonSet pods and static pods.
 ///
 /// kubed does not evict pods that have no controller, since nothing would replace them. This function evicts such pods

@@ -33,7 +33,7 @@ pub(crate) struct Flags {
     /// [default: on for a new cluster of remote machines]
     #[arg(long, value_name = "on|off", value_parser = ["on", "off"], hide_possible_values = true)]
     kubernetes_encryption: Option<String>,
-    /// Additional flag for a Kubernetes component, such as kubelet=--v=2
+    /// Flag for a Kubernetes component, such as kubelet=--v=2; replaces its earlier ones
     #[arg(long, value_name = "PROGRAM=FLAG")]
     kubernetes_flag: Vec<String>,
     /// Addresses of pods; each node gets a /24 [default: 10.244.0.0/16, if free]

@@ -31,6 +31,7 @@ use crate::{cluster, firewall, moved, quorum};
 pub const STEP_TIMEOUT: Duration = Duration::from_secs(600);
 /// How long to wait for another command that installs Kubernetes, or adds a machine.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(1800);
+const STATUS_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// An installation that has passed its checks, before anything is changed.
 pub struct Plan {
@@ -171,11 +172,21 @@ pub fn install(
     let votes = |manager: &Manager| voting().any(|name| name.as_str() == manager.name);
     plan.managers.sort_by_key(|manager| !votes(manager));
     let voters = &plan.managers[..plan.managers.partition_point(votes).max(1)];
+    for (program, flags) in installed(context, name)?.map(|record| record.settings.flags).unwrap_or_default()
+    {
+        let kept = plan.settings.flags.get(&program);
+        for flag in flags.iter().filter(|flag| !kept.is_some_and(|kept| kept.contains(flag))) {
+            eprintln!(
+                "warning: {program} loses `{flag}`, because the flags that you name replace its earlier ones"
+            );
+        }
+    }
     let version = plan.settings.version;
     let programs = fetch(context, request, version, plan.survey.lacking.clone())?;
     apply(context, name, &plan, voters, &programs, limit).map_err(|failure| {
         let again = format!(
-            "the machines are kept; `rmachine cluster kubernetes {name}` with the same flags continues"
+            "the machines are kept; `rmachine cluster kubernetes {name}` with the same flags continues, and \
+             `--kubernetes-flag PROGRAM=` removes flags that a program refuses"
         );
         let hint = if failure.hint.is_empty() { again } else { format!("{}\nhint: {again}", failure.hint) };
         failure.hint(hint)
@@ -191,6 +202,12 @@ pub fn install(
     failure::warn(kubectl::select(context, name));
     kubectl::report_missing(programs.iter().find(|it| it.kubectl().is_some()));
     Ok(())
+}
+
+/// Returns whether the managers have yet to run the settings, as after an [`install`] that was interrupted or failed.
+pub fn is_unfinished(context: &Context, name: &MachineName) -> Result<bool, Failure> {
+    let managers = Vec::from_iter(control_plane(context, name)?.iter().filter_map(|it| manager(it).ok()));
+    Ok(setup::has_stopped_program(&managers, STATUS_TIMEOUT))
 }
 
 /// Warns if a cluster has more local managers than this workstation has CPUs. Other problems are left to [`install`].

@@ -1,12 +1,14 @@
 //! Compares, stores and removes a cluster's objects other than machines. If the file has no key for a kind of object,
 //! objects of that kind are not even read from the cluster.
 
+use std::sync::Once;
+
 use apply_core::file::flags::Setting;
 use apply_core::{Desired, Kind, Object};
 use machine_cluster::kv::Kv;
 use machine_cluster::{addresses, kubernetes};
 use machine_control::failure::Failure;
-use machine_kubernetes::Settings;
+use machine_kubernetes::{Settings, ranges};
 
 use super::{Run, arguments, ports, stacks, units, users};
 use crate::commands::cluster;
@@ -24,7 +26,8 @@ pub(super) fn desire(run: &Run<'_>, desired: &mut Desired) -> Result<(), Failure
         desired.objects.extend(addresses.iter().map(|it| Object::new(Kind::Address, it.to_string(), "")));
     }
     if let Some((settings, place)) = &file.kubernetes {
-        let settings = desired_kubernetes(run, settings).map_err(|failure| run.input.at(place, failure))?;
+        let settings = desired_kubernetes(run, settings, desired.machines.len())
+            .map_err(|failure| run.input.at(place, failure))?;
         desired.objects.push(kubernetes_object(&settings));
     }
     if file.units.is_some() {
@@ -52,9 +55,15 @@ pub(super) fn observe(run: &Run<'_>) -> Result<Vec<Object>, Failure> {
     if file.units.is_some() {
         objects.extend(units::observe(run, &kv)?);
     }
-    if file.kubernetes.is_some() {
-        objects
-            .extend(kubernetes::started(run.context, run.cluster)?.map(|it| kubernetes_object(&it.settings)));
+    if file.kubernetes.is_some()
+        && let Some(record) = kubernetes::started(run.context, run.cluster)?
+    {
+        // The record has the new settings before the programs run them, so an interrupted step must be planned again.
+        objects.push(if kubernetes::setup::is_unfinished(run.context, run.cluster)? {
+            Object::new(Kind::Kubernetes, "", "unfinished")
+        } else {
+            kubernetes_object(&record.settings)
+        });
     }
     if file.addresses.is_some() {
         let held = addresses::list(&kv, |_| true)?;
@@ -126,13 +135,24 @@ pub(super) fn cluster_command(
 }
 
 /// Returns the Kubernetes settings that would result from running `cluster kubernetes` with these flags.
-fn desired_kubernetes(run: &Run<'_>, flags: &[Setting]) -> Result<Settings, Failure> {
+fn desired_kubernetes(run: &Run<'_>, flags: &[Setting], nodes: usize) -> Result<Settings, Failure> {
     let request = arguments::<kubernetes_flags::Flags>(flags.iter().flat_map(Setting::words))?.request()?;
     let present = kubernetes::installed(run.context, run.cluster)?.map(|record| record.settings);
     let mut settings = request.settings(run.cluster, present.as_ref())?;
     if let Some(encryption) = flags.iter().find(|setting| setting.flag == "kubernetes-encryption") {
         settings.set_encrypted(encryption.values == ["on"]);
     }
+    ranges::check_room(settings.pod_range, nodes)?;
+    let named =
+        Vec::from_iter(request.software.flags.iter().filter_map(|flag| Some(flag.split_once('=')?.0)));
+    static NOTED: Once = Once::new();
+    NOTED.call_once(|| {
+        for (program, kept) in settings.flags.iter().filter(|(it, _)| !named.contains(&it.as_str())) {
+            if !kept.is_empty() {
+                eprintln!("note: {program} keeps `{}`; `{program}=` in `flag` removes that", kept.join(" "));
+            }
+        }
+    });
     Ok(settings)
 }
 

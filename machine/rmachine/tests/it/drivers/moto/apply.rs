@@ -319,8 +319,14 @@ kubernetes: {{ dir: ../../kubernetes }}",
     exported_file_changes_nothing(&cloud);
     cloud.ok("token=$(rmachine cluster user add prod ops --role admin); mv .rmachine first; rmachine cluster login $token");
     assert_eq!(apply(&cloud, "", ""), "Cluster prod matches git/cluster.yaml.");
-    edit(&cloud, "s/dir:/flag: [kubelet=--max-pods=50], &/");
-    apply(&cloud, "", "update Kubernetes");
+    edit(&cloud, "s/dir:/flag: [kubelet=--max-pod=50], &/");
+    assert!(cloud.interrupt("apply -y git/cluster.yaml", Cut::kill_at("kubelet: it has ended")));
+    cloud.prints("rmachine apply --dry-run git/cluster.yaml", "update Kubernetes");
+    edit(&cloud, "s/kubelet=--max-pod=50//");
+    cloud.prints("rmachine apply --dry-run git/cluster.yaml", "kubelet keeps `--max-pod=50`");
+    edit(&cloud, r"s/flag: \[/&kubelet=--max-pods=50/");
+    cloud.prints("rmachine apply -y git/cluster.yaml", "kubelet loses `--max-pod=50`");
+    apply(&cloud, "", "");
 }
 
 /// Starts a workstation with this file in the directory `git`.
