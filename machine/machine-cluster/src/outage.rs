@@ -3,16 +3,22 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use http::Method;
 use machine_control::context::Context;
 use machine_control::failure::Failure;
 use machine_control::machine::Machine;
 use machine_control::planner::Plan;
 use machine_control::progress::Printer;
 use machine_types::MachineName;
+use serde_json::Value;
+use swarm_api::node_id;
+use swarm_api::volumes::Volume;
 
 use crate::kv::Kv;
 use crate::restart_lock::RestartLock;
 use crate::{cluster, joined, quorum};
+
+const VOLUMES_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Whether the machines come back, which decides how many of them are off at once.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -68,6 +74,18 @@ impl Drains {
         let mut kv = Kv::of(context, cluster)?;
         kv.retain(|name| seen.statuses.contains_key(name));
         let registered = kv.fleet("/machines")?;
+        let listing =
+            kv.call_volumes(Method::GET, "/volumes", &Value::Null, VOLUMES_TIMEOUT)?.unwrap_or_default();
+        let volumes: Vec<Volume> = serde_json::from_value(listing["volumes"].clone()).unwrap_or_default();
+        let has_others = record.members.keys().any(|name| !names.contains(name));
+        let down_at_once = if absence == Absence::Brief { 1 } else { names.len() };
+        let takes_all =
+            seen.statuses.len() <= down_at_once && seen.statuses.keys().all(|it| names.contains(it));
+        if absence != Absence::Permanent && has_others && takes_all {
+            plan.effect(format!(
+                "stops: the store of `{cluster}`, so the workers' tasks run on, but nothing can change"
+            ));
+        }
         for (name, member) in record.members.iter().filter(|(name, _)| names.contains(name)) {
             let Some(id) = joined::fleet_id(context, name, member) else { continue };
             if !registered["machines"].as_array().into_iter().flatten().any(|it| it["id"] == *id) {
@@ -88,6 +106,17 @@ impl Drains {
             } else {
                 format!("stops: {workloads} on `{name}`")
             });
+            // A removal has its own lines about volumes, which it moves.
+            if is_drained && absence != Absence::Permanent {
+                let staying =
+                    volumes.iter().filter(|it| node_id(&it.machine) == node_id(&id) && !it.users.is_empty());
+                for Volume { name: volume, users, .. } in staying {
+                    let users = Vec::from_iter(users.iter().map(String::as_str)).join(", ");
+                    plan.effect(format!(
+                        "unavailable: the data of {users}, whose volume {volume} stays on `{name}`"
+                    ));
+                }
+            }
         }
         Ok(())
     }

@@ -142,8 +142,9 @@ impl Plan {
         if ask(question.unwrap_or("Are you sure?"))? {
             return Ok(());
         }
+        // The risks have just been shown, and would read as if they had happened.
         let unchanged = || Failure::new("nothing was changed").hint("`--yes` skips the question");
-        Err(self.risks.into_iter().next().or(declined).unwrap_or_else(unchanged))
+        Err(declined.filter(|it| self.risks.is_empty() || !it.message.is_empty()).unwrap_or_else(unchanged))
     }
 }
 

@@ -11,7 +11,7 @@ use machine_cluster::{cluster, ports};
 use machine_control::context::Context;
 use machine_control::failure::Failure;
 use machine_control::joined::provider;
-use machine_core::firewall::Source;
+use machine_core::firewall::{self, Source};
 use machine_core::ports::{FLEET_PORT, KV_PORT};
 use machine_types::MachineName;
 use serde_json::{Value, json};
@@ -164,12 +164,27 @@ fn add(context: &Context, args: &Add) -> Result<(), Failure> {
     } else {
         eprintln!("hint: `rmachine cluster login TOKEN` works once, within 24 hours");
     }
+    if let Some(scope) = user.scope.as_ref().filter(|scope| !scope.ports.is_empty()) {
+        warn_of_closed(context, &args.cluster, scope);
+    }
     if args.from.is_empty() && has_firewall(context, &args.cluster) {
         eprintln!(
             "hint: the provider's firewall must admit the user to the ports {FLEET_PORT} and {KV_PORT}: `--from NETWORK` does that"
         );
     }
     Ok(())
+}
+
+/// Warns of granted ports that the firewall closes. The user can neither see nor change that.
+fn warn_of_closed(context: &Context, cluster: &MachineName, scope: &Scope) {
+    let Ok(firewalls) = ports::list(context, cluster) else { return };
+    for granted in scope.ports.iter().filter_map(|it| it.to_string().parse::<firewall::Ports>().ok()) {
+        if firewalls.values().any(|rules| !firewall::is_open(rules, granted)) {
+            eprintln!(
+                "warning: the firewall closes {granted}: `rmachine cluster port add {cluster} {granted}` opens it"
+            );
+        }
+    }
 }
 
 fn has_firewall(context: &Context, cluster: &MachineName) -> bool {

@@ -165,12 +165,20 @@ impl<'a> Request<'a> {
             let mut recorded = BTreeSet::new();
             for status in listing.volumes.iter().filter(|it| is_same_machine(&it.volume.machine, &id)) {
                 recorded.insert(status.volume.name.as_str());
+                let mut status = status.clone();
+                // The cluster takes some seconds to notice that a machine has stopped.
+                if status.condition == Condition::Available
+                    && !self.is_forced
+                    && is_stopped(context, &machine)
+                {
+                    status.condition = Condition::Unreachable;
+                }
                 plan.entries.push(Entry {
                     cluster: name.clone(),
-                    status: status.clone(),
                     reference: listing.reference(&status.volume),
                     terms,
-                    fate: fates::decide(status, terms, self.given_up),
+                    fate: fates::decide(&status, terms, self.given_up),
+                    status,
                 });
             }
             if !self.is_forced {
@@ -192,6 +200,11 @@ impl<'a> Request<'a> {
             Action::Erase => true,
         }
     }
+}
+
+fn is_stopped(context: &Context, name: &MachineName) -> bool {
+    let state = Machine::load(context, name).and_then(provider::view).map(|it| it.state(STATE_TIMEOUT));
+    matches!(state, Ok(Ok(State::Stopped)))
 }
 
 fn has_majority(context: &Context, record: &Cluster) -> bool {

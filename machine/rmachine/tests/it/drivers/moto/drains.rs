@@ -73,6 +73,7 @@ fn plans_name_what_moves_and_a_machine_is_drained_before_it_goes_down() {
         ("upgrade w", drain),
         ("stop w", "billed: the disk of `w` still costs money"),
         ("kill w", "stops: web"),
+        ("stop z", "stops: the store of `prod`"),
         ("cluster stop prod", "About to stop v, w, z"),
         ("cluster restore -f prod prod.db", "are set back to"),
         ("cluster rotate -f prod", "locks out all other workstations"),

@@ -83,6 +83,7 @@ fn a_plain_cluster_is_hardened_while_it_serves() {
     let is_served = "curl -sfI -m 5 $(rmachine ip a)/busybox";
     cloud.eventually(is_served);
     let container = cloud.ok("rmachine ssh w docker ps -q");
+    cloud.eventually("rmachine stop --dry-run w | grep 'unavailable: the data of shop_web'");
     store_as_an_earlier_release(&cloud, "shop_web");
     cloud.ok("rmachine -s job cluster login $(rmachine cluster user add prod ci --role deploy)");
     let as_job = |command: &str| format!("eval \"$(rmachine -s job env --shell sh a)\"; {command}");
@@ -121,6 +122,7 @@ fn a_plain_cluster_is_hardened_while_it_serves() {
     cloud.eventually(&as_job("docker service scale -d shop_web=1"));
     cloud.prints(&as_job("! docker service scale -d other=0"), "a credential for the stack shop");
 
+    cloud.prints("rmachine cluster user add prod blog --role deploy --stack blog --port 81", "closes 81/tcp");
     cloud.ok("rmachine -s second cluster login $(rmachine cluster user add prod ops --role admin)");
     cloud.prints(&format!("{HARDEN} --dry-run"), "`rmachine cluster hand-over prod YOUR-NAME");
 }
