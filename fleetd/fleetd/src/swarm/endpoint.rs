@@ -245,4 +245,8 @@ impl Cluster for Nodes {
     fn claim<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Claim> {
         Box::pin(async { self.try_claim(name).await.unwrap_or(Claim::Unguarded) })
     }
+
+    fn has_reported_volume(&self, machine: &str, name: &str) -> bool {
+        self.control.has_reported_volume(machine, name)
+    }
 }

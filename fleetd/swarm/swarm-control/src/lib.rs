@@ -103,6 +103,15 @@ impl Control {
         look(&self.mirror.borrow().state)
     }
 
+    /// Returns whether a machine's last report lists a volume of this name on its own disks. This needs no quorum.
+    pub fn has_reported_volume(&self, machine: &str, name: &str) -> bool {
+        let mirror = self.mirror.borrow();
+        let holding = mirror.catalog.inventories.get(machine).and_then(|it| it.volumes.get(name));
+        holding.is_some_and(|it| {
+            it.options.get("type").is_none_or(|kind| swarm_api::volumes::is_local_type(kind))
+        })
+    }
+
     /// Waits until `holds` is true for the state as last seen. It is called after each change, but at most once in
     /// `interval`.
     pub async fn until(&self, interval: Duration, holds: impl Fn(&swarm_core::State) -> bool) {

@@ -28,6 +28,10 @@ pub trait Cluster: Send + Sync {
     fn claim<'a>(&'a self, _name: &'a str) -> BoxFuture<'a, Claim> {
         Box::pin(async { Claim::Unguarded })
     }
+    /// Whether a member has told the cluster of a local volume of this name. The answer outlasts the member's outage.
+    fn has_reported_volume(&self, _machine: &str, _name: &str) -> bool {
+        false
+    }
 }
 
 /// The outcome of [`Cluster::claim`].

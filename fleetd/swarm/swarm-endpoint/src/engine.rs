@@ -87,7 +87,7 @@ pub(crate) struct Engine {
     pub(crate) info: Mutex<Info>,
     pub(crate) inventory: Mutex<Inventory>,
     pub(crate) health: watch::Sender<Health>,
-    cluster: Arc<dyn Cluster>,
+    pub(crate) cluster: Arc<dyn Cluster>,
     pool: Pool,
 }
 

@@ -66,7 +66,8 @@ pub(crate) struct Inventory {
     pub(crate) containers: Containers,
     /// The cached details by container id, so that each container is inspected once.
     pub(crate) details: BTreeMap<String, Details>,
-    /// The local volumes by name, each with whether a container has been seen to mount it.
+    /// The local volumes by name, each with whether it may have data. Only a volume that this endpoint created, and
+    /// that no container has been seen to mount, counts as empty.
     pub(crate) volumes: BTreeMap<String, bool>,
     /// The repositories of images that users built or committed on the engine through this endpoint.
     pub(crate) built: BTreeSet<String>,

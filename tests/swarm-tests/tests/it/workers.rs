@@ -4,7 +4,7 @@ use swarm_tests::{Lab, installed};
 
 use crate::membership::IDLE;
 
-const IDENTITY: &str = "--cacert /run/docker/swarm/tls/ca.pem --cert /run/docker/swarm/tls/identity.pem \
+pub(crate) const IDENTITY: &str = "--cacert /run/docker/swarm/tls/ca.pem --cert /run/docker/swarm/tls/identity.pem \
                         --key /run/docker/swarm/tls/identity.pem";
 
 #[test]

@@ -42,7 +42,11 @@ pub(super) async fn create(mut call: Call<'_>) -> Result {
         name => name.into(),
     };
     call.request.set_json(document.to_string());
-    let (_, volume) = change_all(&scope, &call.request).await?.remove(0);
+    let mut created = change_all(&scope, &call.request).await?;
+    for (engine, volume) in created.iter().filter(|(_, volume)| is_local(volume)) {
+        lock(&engine.inventory).volumes.entry(text(volume, "Name").to_owned()).or_insert(false);
+    }
+    let (_, volume) = created.remove(0);
     call.reply(StatusCode::CREATED, volume).await
 }
 
@@ -76,13 +80,20 @@ impl Engine {
         let former = std::mem::take(&mut inventory.volumes);
         for volume in objects(field(&mut list, "Volumes").take()).into_iter().filter(is_local) {
             let name = text(&volume, "Name");
-            inventory.volumes.insert(name.to_owned(), former.get(name) == Some(&true));
+            inventory.volumes.insert(name.to_owned(), former.get(name) != Some(&false));
         }
+    }
+
+    /// Returns whether the engine's copy of a volume may have data, or `None` if it has no copy. The machine's own report
+    /// covers the volumes that this endpoint has not seen, as after a restart.
+    fn may_have_data(&self, name: &str) -> Option<bool> {
+        let seen = lock(&self.inventory).volumes.get(name).copied();
+        seen.or_else(|| self.cluster.has_reported_volume(&self.id, name).then_some(true))
     }
 }
 
 /// Returns the machines whose copy of a volume has data. `copies` are the answers of those `engines` that are up. A
-/// machine that is down counts if a container has used its copy, or if no other machine has one.
+/// machine that is down counts if its copy may have data, or if no other machine has one.
 pub(super) async fn holders(
     name: &str,
     copies: &Answers<Value>,
@@ -90,8 +101,7 @@ pub(super) async fn holders(
 ) -> BTreeSet<String> {
     let mut found = BTreeSet::new();
     for engine in engines.iter().filter(|engine| !engine.is_up()) {
-        let was_mounted = lock(&engine.inventory).volumes.get(name).copied();
-        if was_mounted.is_some_and(|was_mounted| was_mounted || copies.is_empty()) {
+        if engine.may_have_data(name).is_some_and(|may_have_data| may_have_data || copies.is_empty()) {
             found.insert(engine.id.clone());
         }
     }

@@ -4,6 +4,7 @@
 use swarm_tests::Lab;
 
 use super::{Client, IDLE};
+use crate::workers::IDENTITY;
 
 #[test]
 fn a_lost_machine_blocks_nothing() {
@@ -22,15 +23,22 @@ fn a_lost_machine_blocks_nothing() {
     client.must(&format!("docker rm once; docker run -d --name db -e constraint:node==node2 {IDLE}"));
     client.must("setsid -f docker events --since 1 > events 2>&1");
     first.wait_for("grep -c 'container start.*node.name=node2' events", "1");
-    client.must(
-        "docker volume create rows; docker create --name w -e constraint:node==node2 -v rows:/v busybox",
-    );
-    client.must("docker rm w");
+    client.must("docker volume create rows; docker volume create unused");
+    client.must("docker rm $(docker create -e constraint:node==node2 -v rows:/v busybox)");
+    // The endpoint has not seen this volume, so only the machine's report in the store tells of it.
+    second.must("docker volume create unseen");
+    let store = format!("etcdctl --endpoints https://{}:2377 {IDENTITY}", first.address);
+    let report = format!("/_rmachine/swarm/state/machine/{}/volumes", second.id());
+    first.wait_for(&format!("{store} get {report} | grep -c unseen"), "1");
 
     second.disconnect();
     assert_eq!(client.must("docker ps -a --format '{{.Names}} {{.Status}}'"), "node2/db Host Down");
     client.refuses("docker logs db", "machine node2 is unreachable");
-    client.refuses("docker create -v rows:/v busybox", "node1 does not have the data of the volume rows");
+    for volume in ["rows", "unseen"] {
+        let refusal = format!("node1 does not have the data of the volume {volume}");
+        client.refuses(&format!("docker create -v {volume}:/v busybox"), &refusal);
+    }
+    client.must("docker rm $(docker create -v unused:/v busybox)");
     client.refuses("docker create --name db busybox", "`docker rm -f db` frees the name");
     client.must(&format!("docker rm -f db; docker run -d --name db {IDLE}"));
     assert_eq!(client.ps("-a"), "node1/db");
