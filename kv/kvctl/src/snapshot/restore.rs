@@ -57,7 +57,13 @@ pub(super) async fn restore(command: &flags::Restore) -> Result<ExitCode, CliErr
             eprintln!("raising the revision by {REVISION_BUMP}, so that Kubernetes reloads its caches");
             REVISION_BUMP
         }
-        None => 0,
+        None => {
+            eprintln!(
+                "warning: the revision goes back, so clients that watch keys may miss changes until they restart; \
+                 `--bump-revision {REVISION_BUMP} --mark-compacted` on every member prevents that"
+            );
+            0
+        }
     };
     eprintln!("restoring snapshot\tpath={} data-dir={}", file.display(), dir.display());
     let body = if has_checksum { length - CHECKSUM } else { length };
