@@ -58,7 +58,7 @@ pub fn private_data(machine: &Machine) -> Option<Value> {
 
 /// Returns whether the cloud drivers need this file of a machine's directory.
 pub fn needs_file(name: &str) -> bool {
-    ["account", "cleanup.json", machine_driver_digitalocean::files::CLEANUP].contains(&name)
+    ["account", "created-with", "cleanup.json", machine_driver_digitalocean::files::CLEANUP].contains(&name)
         || name.strip_prefix("uses-").is_some_and(|id| Uuid::try_parse(id).is_ok())
 }
 

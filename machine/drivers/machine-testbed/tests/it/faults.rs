@@ -147,6 +147,35 @@ fn a_removal_at_hetzner_that_was_interrupted_after_its_last_request_can_be_repea
     remove(&record).unwrap();
 }
 
+#[test]
+fn a_colleague_finishes_a_removal_at_hetzner_if_the_project_lists_a_machine_of_the_same_creator() {
+    let kind = CloudKind::<Hetzner>::new(QUICK);
+    let mock = Mock::<HetznerMock>::start();
+    let gone = Fixture::default();
+    let staying = gone.beside("w2");
+    let [mut driver, _] = [&gone, &staying].map(|fixture| {
+        let mut driver = fixture.configure(&kind, &mock.flags()).unwrap();
+        launch(fixture, driver.as_mut()).unwrap();
+        driver
+    });
+    let record = driver.data();
+    let list = gone.machine.dir.join("cleanup.json");
+    let requested = std::fs::read(&list).unwrap();
+    driver.remove(&gone.session()).unwrap();
+    // The colleague's copy of the machine knows nothing of that removal, and names another token as its creator.
+    std::fs::write(&list, requested).unwrap();
+    std::fs::remove_file(gone.machine.dir.join("removed-with")).unwrap();
+    let set_creator = |fixture: &Fixture| {
+        let text = format!("0123 {}", fixture.machine.id);
+        std::fs::write(fixture.machine.dir.join("created-with"), text).unwrap();
+    };
+    let remove = || kind.load(&gone.machine, record.clone()).unwrap().remove(&gone.session());
+    set_creator(&gone);
+    assert!(remove().unwrap_err().message.contains("another account"));
+    set_creator(&staying);
+    remove().unwrap();
+}
+
 pub(crate) fn collect_garbage(kind: &dyn DriverKind, flags: &[String]) {
     let inventory = kind.inventory(&Fixture::parse(kind, flags)).unwrap();
     let cancel = Cancel::default();

@@ -302,8 +302,7 @@ fn only_destroy_destroys(cloud: &Cloud) {
 
     cloud.ok("echo y | rmachine cluster rm --destroy prod");
     assert_eq!(["servers", "networks", "firewalls"].map(|kind| count(cloud, kind)), [0, 0, 0]);
-    // Hetzner does not show whether a missing server was deleted or is in another account.
-    cloud.prints("! rmachine -s first cluster rm -f prod", "the provider lists nothing");
+    cloud.ok("rmachine -s first cluster rm -f prod");
     assert_eq!(
         cloud.ok(
             "for path in first .rmachine; do rmachine -s $path ls -q; rmachine -s $path cluster ls -q; done"
