@@ -27,7 +27,10 @@ struct Node {
     /// The problems that the node has reported so far, each as a component and a reason.
     states: BTreeSet<(String, String)>,
     program_bytes: u64,
-    failing_since: Option<Duration>,
+    /// When the node last reported, if that was a failure.
+    failed_at: Option<Duration>,
+    /// How long the node has reported failures. It is a sum, because a program that keeps crashing runs in between.
+    failed_for: Duration,
     shown: Duration,
 }
 
@@ -50,7 +53,11 @@ impl Progress {
             self.advanced = now;
         }
         node.program_bytes = node.program_bytes.max(program_bytes);
-        node.failing_since = failed.then(|| node.failing_since.unwrap_or(now));
+        node.failed_for += node.failed_at.map_or(Duration::ZERO, |at| now - at);
+        node.failed_at = failed.then_some(now);
+        if self.advanced == now {
+            node.failed_for = Duration::ZERO;
+        }
         if !is_new_part && now < node.shown + REMINDER_INTERVAL {
             return None;
         }
@@ -66,9 +73,9 @@ impl Progress {
     /// Returns whether to give up on a node, because no node has made progress for `limit`. The limit is shorter while
     /// this node reports a failure.
     pub(crate) fn has_stalled(&self, name: &str, limit: Duration, now: Duration) -> bool {
-        let failing_since = self.nodes.get(name).and_then(|node| node.failing_since);
-        now - self.advanced > limit
-            || failing_since.is_some_and(|since| now - since.max(self.advanced) > FAILURE_GRACE)
+        let idle = now - self.advanced;
+        let has_failed = |node: &Node| node.failed_at.is_some() && node.failed_for.min(idle) > FAILURE_GRACE;
+        idle > limit || self.nodes.get(name).is_some_and(has_failed)
     }
 }
 
@@ -89,6 +96,18 @@ mod tests {
             assert_eq!(line.as_deref(), Some("waiting for kubed: it waits"));
             progress.has_stalled("b", Duration::from_secs(600), now)
         })
+    }
+
+    #[test]
+    fn a_program_that_runs_between_its_crashes_has_failed() {
+        let mut progress = Progress::default();
+        let end = (0..600).step_by(10).find(|second| {
+            let now = Duration::from_secs(*second);
+            let problem = Problem { part: "kubelet".into(), reason: String::new(), failed: second % 40 != 0 };
+            progress.note("a", &problem, 0, now);
+            progress.has_stalled("a", Duration::from_secs(600), now)
+        });
+        assert_eq!(end, Some(220));
     }
 
     #[test]
