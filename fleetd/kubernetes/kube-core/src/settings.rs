@@ -191,7 +191,24 @@ impl Settings {
         if fixed(self) != fixed(next) {
             return Err("the ranges and the network of a running Kubernetes cannot be changed".into());
         }
+        for (program, flags) in &next.flags {
+            let is_new = |flag: &&String| !self.flags.get(program).is_some_and(|old| old.contains(flag));
+            if let Some(flag) = flags.iter().filter(is_new).find(|flag| self.changes_range(flag)) {
+                return Err(format!(
+                    "the ranges of a running Kubernetes cannot be changed, as `{flag}` of {program} would do"
+                ));
+            }
+        }
         self.version.check_change_to(next.version)
+    }
+
+    /// Returns whether a program's flag overrides the range of pods or of Services with another one.
+    fn changes_range(&self, flag: &str) -> bool {
+        match flag.split_once('=') {
+            Some(("--cluster-cidr", range)) => range != self.pod_range.to_string(),
+            Some(("--service-cluster-ip-range", range)) => range != self.service_range.to_string(),
+            _ => false,
+        }
     }
 }
 
@@ -249,6 +266,20 @@ mod tests {
             assert!(Settings { flags, ..good.clone() }.check().is_err(), "{program} {flag}");
         }
         assert!("10.1.0.1/16".parse::<Range>().is_err());
+    }
+
+    #[test]
+    fn a_flag_cannot_change_a_range_but_may_stay_or_go() {
+        let plain = Settings::new("k", Version::DEFAULT);
+        let with = |flag: &str| {
+            let flags = [("kube-controller-manager".to_owned(), vec![flag.to_owned()])].into();
+            Settings { flags, ..plain.clone() }
+        };
+        for other in ["--cluster-cidr=10.99.0.0/16", "--service-cluster-ip-range=10.61.0.0/16"].map(with) {
+            assert!(plain.check_change_to(&other).expect_err("another range").contains("cannot be changed"));
+            assert_eq!(other.check_change_to(&other).and(other.check_change_to(&plain)), Ok(()));
+        }
+        assert_eq!(plain.check_change_to(&with(&format!("--cluster-cidr={}", plain.pod_range))), Ok(()));
     }
 
     #[test]

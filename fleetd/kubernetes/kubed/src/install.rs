@@ -35,7 +35,8 @@ pub(crate) async fn install() -> Result<()> {
     Ca::load(&secrets.ca, &secrets.ca_key)
         .and(Ca::load(&secrets.front_proxy_ca, &secrets.front_proxy_ca_key))?;
     for program in Program::ALL {
-        programs::command(program, settings.version)?;
+        let flags = settings.flags.get(program.name()).map_or(&[][..], Vec::as_slice);
+        programs::check(program, settings.version, flags).await?;
     }
     let store = Store::of(&member)?;
     let view = store.view().await?;

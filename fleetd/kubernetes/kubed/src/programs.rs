@@ -2,6 +2,7 @@
 
 use std::net::Ipv4Addr;
 use std::path::Path;
+use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
 use kube_core::Version;
@@ -14,6 +15,8 @@ use crate::peer::{self, Connection, Reply, Request};
 /// The maximum size of a transferred file: four times the largest program.
 const LARGEST_FILE: u64 = 512 << 20;
 const MAX_LIBRARIES: usize = 32;
+/// How long a program gets to read its flags. Four of these fit into the time that rmachine waits for `kubed install`.
+const CHECK_TIMEOUT: Duration = Duration::from_secs(25);
 
 /// Returns the command that starts a program. It uses the bundled dynamic loader if the host lacks the program's
 /// loader.
@@ -28,6 +31,32 @@ pub(crate) fn command(program: Program, version: Version) -> Result<Vec<String>>
     }
     ensure!(Path::new(&loader).is_file(), "{path} needs a dynamic loader, and {loader} does not exist");
     Ok(vec![loader, "--library-path".into(), format!("{directory}/lib"), path])
+}
+
+/// Fails if a program is missing, or refuses one of the user's flags. All nodes restart a program at once, so such a
+/// flag would stop it everywhere. With `--version`, the program parses its flags and exits.
+pub(crate) async fn check(program: Program, version: Version, flags: &[String]) -> Result<()> {
+    let words = command(program, version)?;
+    if flags.is_empty() {
+        return Ok(());
+    }
+    let mut trial = tokio::process::Command::new(&words[0]);
+    // The flag comes twice, because the user's last flag may take the second one as its value.
+    trial.args(&words[1..]).arg("--version").args(flags).arg("--version").kill_on_drop(true);
+    // A slow machine is no reason to refuse the settings.
+    let Ok(output) = tokio::time::timeout(CHECK_TIMEOUT, trial.output()).await else { return Ok(()) };
+    let output = output.with_context(|| format!("could not start {}", program.name()))?;
+    let errors = String::from_utf8_lossy(&output.stderr);
+    let last_line = errors.lines().rfind(|line| !line.trim().is_empty()).unwrap_or_default();
+    let reason = errors.lines().find_map(|line| line.strip_prefix("Error: "));
+    let reason = reason.or_else(|| Some(last_line.split_once(" err=")?.1)).unwrap_or(last_line);
+    ensure!(
+        output.status.success(),
+        "{} {version} refuses its flags, so nothing was changed: {}",
+        program.name(),
+        reason.trim_matches('"')
+    );
+    Ok(())
 }
 
 /// The programs that this node has.

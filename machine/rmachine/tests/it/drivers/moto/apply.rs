@@ -320,12 +320,18 @@ kubernetes: {{ dir: ../../kubernetes }}",
     cloud.ok("token=$(rmachine cluster user add prod ops --role admin); mv .rmachine first; rmachine cluster login $token");
     assert_eq!(apply(&cloud, "", ""), "Cluster prod matches git/cluster.yaml.");
     edit(&cloud, "s/dir:/flag: [kubelet=--max-pod=50], &/");
+    cloud.prints("! rmachine apply -y git/cluster.yaml", "nothing was changed: failed to parse kubelet flag");
+    edit(&cloud, "s/kubelet=--max-pod=50/kube-apiserver=--event-tl=2h/");
+    cloud.prints("! rmachine apply -y git/cluster.yaml", "nothing was changed: unknown flag: --event-tl");
+    cloud.ok("rmachine status --cluster prod");
+    // kubelet parses this value, and refuses it only when it starts.
+    edit(&cloud, "s/kube-apiserver=--event-tl=2h/kubelet=--max-pods=-1/");
     assert!(cloud.interrupt("apply -y git/cluster.yaml", Cut::kill_at("kubelet: it has ended")));
     cloud.prints("rmachine apply --dry-run git/cluster.yaml", "update Kubernetes");
-    edit(&cloud, "s/kubelet=--max-pod=50//");
-    cloud.prints("rmachine apply --dry-run git/cluster.yaml", "kubelet keeps `--max-pod=50`");
+    edit(&cloud, "s/kubelet=--max-pods=-1//");
+    cloud.prints("rmachine apply --dry-run git/cluster.yaml", "kubelet keeps `--max-pods=-1`");
     edit(&cloud, r"s/flag: \[/&kubelet=--max-pods=50/");
-    cloud.prints("rmachine apply -y git/cluster.yaml", "kubelet loses `--max-pod=50`");
+    cloud.prints("rmachine apply -y git/cluster.yaml", "kubelet loses `--max-pods=-1`");
     apply(&cloud, "", "");
 }
 
