@@ -126,7 +126,7 @@ fn switch_power(here: &Workstation, computer: &mut Computer) -> Result<()> {
 
 /// Makes `b` a manager, recovers without it, and adds it again after it has noticed that.
 fn recover(here: &Workstation, computer: &mut Computer) -> Result<()> {
-    run(here, "ssh a docker node promote b")?;
+    here.docker("a", &["node", "promote", "b"])?;
     eventually("it votes", TIMEOUT, || {
         ensure!(run(here, "kvctl member list")?.matches("false").count() == 2);
         Ok(())
