@@ -105,7 +105,7 @@ impl Api {
     /// Tells a machine whether it is still a member.
     async fn standing(&self, client: &Role) -> Result<Reply, ApiError> {
         let Role::Known(CertificateRole::Machine { id, .. }) = client else {
-            return Err(refused("only a machine can ask whether it is a member".into()));
+            return Err(api_error(StatusCode::FORBIDDEN, "only a machine can ask whether it is a member"));
         };
         let mut standing = Standing::default();
         standing.is_removed = self.registry.is_removed(id).await.map_err(unavailable)?;

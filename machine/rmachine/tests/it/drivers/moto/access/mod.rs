@@ -14,6 +14,8 @@ use super::rig::Cloud;
 const OTHER_PORTS: [u16; 1] = [10053];
 /// The route that removes the requesting machine if the request is allowed.
 const LEAVE: (&str, &str) = ("POST", "/swarm-node/leave");
+/// The route by which a machine learns that it was removed, and the only one that it may still use then.
+const STANDING: (&str, &str) = ("GET", "access/standing");
 const FROM_WORKSTATION: &str = "IpPermissions.1.IpProtocol=tcp&IpPermissions.1.FromPort=0&IpPermissions.1.ToPort=65535\
     &IpPermissions.1.IpRanges.1.CidrIp=198.51.100.0/24";
 
@@ -24,6 +26,7 @@ enum Rights {
     OfStack,
     Creator,
     Worker,
+    RemovedMachine,
     None,
 }
 
@@ -54,9 +57,11 @@ fn each_credential_opens_its_rows_of_the_table_and_no_others() {
     wrong.extend(compare(&Holder::user(&cloud, "read", "--role read"), Rights::Of(Role::Read)));
     wrong.extend(compare(&Holder::machine(&cloud, "w"), Rights::Worker));
     cloud.eventually("rmachine cluster user ls prod | grep 'workstation *expired'");
-    for ended in [&removed, &former, &expired] {
+    for ended in [&removed, &expired] {
         wrong.extend(compare(ended, Rights::None));
     }
+    wrong.extend(compare(&former, Rights::RemovedMachine));
+    wrong.extend(former.try_routes(Api::Fleet, 49153, &[STANDING], true));
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
 
     cloud.ok("rmachine cluster rotate -f prod --timeout 300");
@@ -183,11 +188,14 @@ fn compare(holder: &Holder<'_>, rights: Rights) -> Vec<String> {
             Rights::OfStack => row.is_open_to(Role::Deploy),
             Rights::Creator => row.is_open_to_creator,
             Rights::Worker => row.is_open_to_workers,
-            Rights::None => false,
+            Rights::RemovedMachine | Rights::None => false,
         };
         let mut routes: Vec<_> = row.routes().filter(|route| !is_allowed || *route != LEAVE).collect();
         if matches!(rights, Rights::OfStack) {
             routes.retain(|route| !teams::names_object(row, *route));
+        }
+        if matches!(rights, Rights::RemovedMachine) {
+            routes.retain(|route| *route != STANDING);
         }
         if row.api == Api::Engine {
             routes.extend(ROWS.iter().filter(|it| it.api == Api::Docker).flat_map(Row::routes));
