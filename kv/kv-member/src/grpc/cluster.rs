@@ -239,7 +239,9 @@ impl cluster_server::Cluster for Members {
         self.core().propose(op::Op::MemberRemove(id)).await?;
         // The caller may stop the member next.
         self.core().await_dismissal(id).await;
-        Ok(Response::new(MemberRemoveResponse { header: self.header(), members: self.list_after().await? }))
+        // A member that has removed itself can no longer catch up, and would exit while it tried.
+        let members = if id == self.core().node.id() { after } else { self.list_after().await? };
+        Ok(Response::new(MemberRemoveResponse { header: self.header(), members }))
     }
 
     async fn member_update(
