@@ -113,6 +113,7 @@ fn former_managers_bring_back_neither_their_store_nor_old_keys() {
     cloud.eventually("rmachine status --cluster prod | grep 'a former manager may have kept'");
     assert!(cloud.interrupt("-s second cluster rotate -f prod", Cut::interrupt_at("done-engine-")));
     cloud.ok("rmachine cluster rotate -f prod; rmachine ssh b true; ! rmachine -s stolen ssh b true");
+    cloud.add_tool("docker-current", "docker");
     cloud.eventually("docker $(rmachine config a) version; rmachine status --cluster prod");
     cloud.ok("! rmachine status --cluster prod | grep 'cluster rotate'");
 }
