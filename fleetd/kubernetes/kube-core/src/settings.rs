@@ -204,7 +204,8 @@ impl Settings {
 
     /// Returns whether a program's flag overrides the range of pods or of Services with another one.
     fn changes_range(&self, flag: &str) -> bool {
-        match flag.split_once('=') {
+        // Kubernetes reads an underscore in a flag's name as a hyphen.
+        match flag.replace('_', "-").split_once('=') {
             Some(("--cluster-cidr", range)) => range != self.pod_range.to_string(),
             Some(("--service-cluster-ip-range", range)) => range != self.service_range.to_string(),
             _ => false,
@@ -275,7 +276,8 @@ mod tests {
             let flags = [("kube-controller-manager".to_owned(), vec![flag.to_owned()])].into();
             Settings { flags, ..plain.clone() }
         };
-        for other in ["--cluster-cidr=10.99.0.0/16", "--service-cluster-ip-range=10.61.0.0/16"].map(with) {
+        for name in ["cluster-cidr", "cluster_cidr", "service-cluster-ip-range"] {
+            let other = with(&format!("--{name}=10.99.0.0/16"));
             assert!(plain.check_change_to(&other).expect_err("another range").contains("cannot be changed"));
             assert_eq!(other.check_change_to(&other).and(other.check_change_to(&plain)), Ok(()));
         }
