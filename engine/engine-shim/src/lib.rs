@@ -8,6 +8,7 @@
 //! The engine runs it from a sealed memory file, so that a container that gets
 //! hold of `/proc/PID/exe` has nothing to write to.
 
+mod attributes;
 pub mod binary_text;
 mod cgroup;
 mod child;
@@ -58,6 +59,9 @@ const IGNORED_SIGNALS: [i32; 4] = [libc::SIGPIPE, libc::SIGHUP, libc::SIGINT, li
 
 /// Runs `engine-shim STATE-DIRECTORY`. Stdin is a control socket, and stdout may be the [`empty_namespace`].
 pub fn run(args: Vec<OsString>) -> ExitCode {
+    if let Some(code) = attributes::run(&args) {
+        return code;
+    }
     let [_, state] = args.as_slice() else {
         eprintln!(
             "error: usage: engine-shim STATE-DIRECTORY\nhint: engined starts it; it is of no use by hand"

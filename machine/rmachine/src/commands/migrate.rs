@@ -3,10 +3,12 @@
 //!
 //! The stock Docker client does the work, so any engine that it can reach can be the source.
 
+mod acls;
 mod engine;
 mod journal;
 mod volumes;
 
+use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::ExitCode;
 use std::time::Duration;
@@ -21,9 +23,6 @@ use machine_core::driver::Cancel;
 use self::engine::Engine;
 use self::journal::Journal;
 use crate::commands::config::reach;
-
-const NO_ACLS: &str =
-    "note: Docker's API does not export the ACLs of files in volumes; if you use ACLs, set them again";
 
 /// Flags of `migrate`.
 #[derive(Debug, Args)]
@@ -51,6 +50,9 @@ struct Migration<'a> {
     /// The name of the temporary container on each engine. All runs for one machine use the same name, so a run can
     /// remove the containers that an earlier run left behind.
     container_name: String,
+    machine: &'a Machine,
+    /// The program that copies ACLs, which is fetched for the first volume.
+    acl_program: OnceCell<Result<acls::Program, Failure>>,
     printer: Printer,
     cancel: &'a Cancel,
 }
@@ -70,13 +72,12 @@ pub(crate) fn run(context: &Context, args: &Migrate) -> Result<ExitCode, Failure
         target: Engine::of_machine(reach(context, &name)?, timeout),
         journal: Journal::open(&machine.place.dir)?,
         container_name: format!("rmachine-migrate-{}", machine.place.id),
+        machine: &machine,
+        acl_program: OnceCell::new(),
         printer: Printer::new(&name),
         cancel: context.cancel(),
     };
     let items = migration.plan(args)?;
-    if items.iter().any(|item| matches!(item, Item::Volume(_))) {
-        migration.printer.step(NO_ACLS);
-    }
     let mut failures = Vec::new();
     for (index, item) in items.iter().enumerate() {
         let what = match item {

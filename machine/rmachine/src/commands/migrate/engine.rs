@@ -68,9 +68,14 @@ impl Engine {
     }
 
     fn lines_with(&self, words: &[&str], input: Stdio) -> Result<Vec<String>, Failure> {
+        Ok(text(&self.output(words, input)?)?.lines().map(str::to_owned).collect())
+    }
+
+    /// Runs a command, and returns a temporary file with its output.
+    pub(super) fn output(&self, words: &[&str], input: Stdio) -> Result<File, Failure> {
         let output = tempfile::tempfile().map_err(no_file)?;
         self.spawn(words, input, output.try_clone().map_err(no_file)?.into())?.finish(self.timeout)?;
-        Ok(text(&output)?.lines().map(str::to_owned).collect())
+        Ok(output)
     }
 
     /// Runs the Docker command `read` against this engine, and pipes its output into the Docker command `write`, which
@@ -160,6 +165,6 @@ fn text(mut file: &File) -> Result<String, Failure> {
     Ok(String::from_utf8_lossy(&bytes).into_owned())
 }
 
-fn no_file(error: io::Error) -> Failure {
+pub(super) fn no_file(error: io::Error) -> Failure {
     Failure::because(format!("could not use a file in {}", std::env::temp_dir().display()), &error)
 }

@@ -1,10 +1,11 @@
 //! Copies a volume. Docker's API reaches a volume's files only through a container, so each engine gets a temporary
-//! container that never starts and is removed afterwards.
+//! container, which starts only to copy the ACLs and is removed afterwards.
 
-use machine_control::failure::{Failure, warn};
+use machine_control::failure::{Failure, one_line, warn};
 use serde_json::Value;
 
 use super::Migration;
+use super::acls::{self, Program};
 use super::engine::Engine;
 use super::journal::LABEL;
 
@@ -54,7 +55,7 @@ pub(super) fn copy(migration: &Migration<'_>, label: &str, name: &str) -> Result
         )));
     }
     refuse_used(source, name)?;
-    let reader = Holder::create(source, container_name, name, ",readonly")?;
+    let reader = Holder::create(source, container_name, name, ",readonly", acls::LIST)?;
     let id = journal.begin()?;
     // Compose recognizes its volumes by their labels.
     let labels = volume["Labels"].as_object().into_iter().flatten().filter(|(key, _)| *key != LABEL);
@@ -64,10 +65,11 @@ pub(super) fn copy(migration: &Migration<'_>, label: &str, name: &str) -> Result
         .map(|(key, value)| csv_field(&format!("volume-label={key}={value}")))
         .collect();
     // This also creates the volume.
-    let writer = Holder::create(target, container_name, name, &options)?;
+    let writer = Holder::create(target, container_name, name, &options, acls::SET)?;
     let from = format!("{}:{MOUNT_POINT}", reader.container);
     let to = format!("{}:/", writer.container);
     let copied = migration.transfer(label, &["cp", &from, "-"], &["cp", "-", &to]);
+    let copied = copied.and_then(|()| copy_acls(migration, label, &reader, &writer));
     let copied = copied.and_then(|()| refuse_used(source, name));
     drop(writer);
     if copied.is_err() {
@@ -76,6 +78,31 @@ pub(super) fn copy(migration: &Migration<'_>, label: &str, name: &str) -> Result
         return copied;
     }
     journal.end(&id)
+}
+
+/// Copies the ACLs. If they cannot be read, the volume is kept with a warning, since most volumes have none.
+fn copy_acls(
+    migration: &Migration<'_>,
+    label: &str,
+    reader: &Holder<'_>,
+    writer: &Holder<'_>,
+) -> Result<(), Failure> {
+    let reason = match migration.acl_program.get_or_init(|| Program::of(migration.machine)) {
+        Ok(program) => match program.list(reader.engine, &reader.container) {
+            Ok(list) => {
+                let set = program.set(writer.engine, &writer.container, &list);
+                return set.map_err(|failure| failure.within("could not set its ACLs"));
+            }
+            Err(failure) => one_line(&failure),
+        },
+        Err(failure) => one_line(failure),
+    };
+    migration.cancel.check()?;
+    migration.printer.step(&format!(
+        "warning: {label}: could not read its ACLs: {reason}; if it has any, set them again, because a file's group now \
+         has all the permissions of the ACL's mask"
+    ));
+    Ok(())
 }
 
 /// Refuses to copy a volume that is in use, since a running database's files would be inconsistent.
@@ -97,7 +124,7 @@ fn csv_field(text: &str) -> String {
 fn remove_container(engine: &Engine, container: &str) -> Result<(), Failure> {
     let format = "--format={{range .Mounts}}{{println .Name .Destination}}{{end}}";
     let mounts = engine.lines(&["container", "inspect", format, container]);
-    engine.lines(&["rm", container])?;
+    engine.lines(&["rm", "--force", container])?;
     for (name, destination) in mounts?.iter().filter_map(|line| line.split_once(' ')) {
         if is_anonymous(name) && destination != MOUNT_POINT {
             engine.lines(&["volume", "rm", "--", name])?;
@@ -116,7 +143,13 @@ struct Holder<'a> {
 }
 
 impl<'a> Holder<'a> {
-    fn create(engine: &'a Engine, name: &str, volume: &str, options: &str) -> Result<Self, Failure> {
+    fn create(
+        engine: &'a Engine,
+        name: &str,
+        volume: &str,
+        options: &str,
+        task: &str,
+    ) -> Result<Self, Failure> {
         let mut holder = Self { engine, container: String::new(), own_image: None };
         let image = match engine.tags()?.into_values().next() {
             Some(any) => any,
@@ -124,7 +157,11 @@ impl<'a> Holder<'a> {
         };
         let source = csv_field(&format!("source={volume}"));
         let mount = format!("--mount=type=volume{source},target={MOUNT_POINT},volume-nocopy{options}");
-        let create = ["create", "--name", name, "--network=none", "--user=0", &mount, "--", &image, "unused"];
+        let isolated =
+            ["--network=none", "--user=0", "--no-healthcheck", "--log-driver=none", "--workdir=/", &mount];
+        let input = format!("--interactive={}", task == acls::SET);
+        let command = [&input, "--entrypoint", acls::PROGRAM, "--", &image, task, MOUNT_POINT];
+        let create = [&["create", "--name", name][..], &isolated, &command].concat();
         holder.container = engine.lines(&create)?.concat();
         Ok(holder)
     }
