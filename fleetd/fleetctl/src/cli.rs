@@ -141,6 +141,8 @@ pub(crate) enum Action {
     Restart(Units),
     /// Set the number of instances of a template
     Scale(ScaleArgs),
+    /// Print a secret that a unit of this machine names in Secret=
+    Secret(OneSecret),
     /// Open a shell or run a command on a machine
     Ssh(SshArgs),
     /// Start units, submitting them first if necessary
@@ -169,6 +171,12 @@ pub(crate) enum Action {
 pub(crate) struct OneUnit {
     /// Name of the unit
     pub(crate) unit: String,
+}
+
+#[derive(Args)]
+pub(crate) struct OneSecret {
+    /// Name of the secret, as in `docker secret ls`
+    pub(crate) secret: String,
 }
 
 #[derive(Args)]

@@ -12,7 +12,7 @@ pub(crate) const GROUPS: Groups = &[
     ),
     ("Machines", &["list-machines", "drain", "undrain", "ssh"]),
     ("Members", &["init", "join", "discover", "token", "leave", "remove", "list-members"]),
-    ("More", &["events", "fd-forward", "version"]),
+    ("More", &["secret", "events", "fd-forward", "version"]),
 ];
 
 /// The examples that each command's help shows below its flags.
@@ -30,6 +30,7 @@ pub(crate) const EXAMPLES: &[(&str, &str)] = &[
          fleetctl journal --lines 100 web@1",
     ),
     ("why", "fleetctl why web"),
+    ("secret", "fleetctl secret db-password    # in a unit with Secret=db-password"),
     (
         "scale",
         "fleetctl submit web@.service

@@ -131,6 +131,7 @@ async fn dispatch(cli: Cli) -> Result<u8, CliError> {
             say!("fleetctl version {}", env!("CARGO_PKG_VERSION"));
             Ok(0)
         }
+        Action::Secret(args) => commands::secret::run(&client, &args).await,
         Action::Why(args) => commands::why::run(&client, &args, json).await,
     }
 }

@@ -58,6 +58,11 @@ impl Client {
         self.get(&format!("/why/{name}")).await
     }
 
+    /// Returns the content of a swarm secret that a unit of the daemon's machine names.
+    pub async fn secret(&self, name: &str) -> Result<Vec<u8>, Error> {
+        Ok(self.call(Request::get(&format!("/secrets/{name}"))).await?.into())
+    }
+
     /// Returns the version of a unit from before it was last replaced.
     pub async fn previous(&self, name: &str) -> Result<Unit, Error> {
         self.get(&format!("/previous/{name}")).await

@@ -14,6 +14,7 @@ mod name;
 mod options;
 mod placement;
 mod resources;
+mod secrets;
 mod state;
 
 pub use architecture::ARCH_KEY;

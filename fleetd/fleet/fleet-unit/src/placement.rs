@@ -7,7 +7,7 @@ use crate::{Metadata, MetadataError, Resources, ResourcesError, UnitName, UnitOp
 pub(crate) const SECTION: &str = "X-Fleet";
 
 /// The keys allowed in `[X-Fleet]`: fleet's keys, their legacy forms, and our extensions.
-const KEYS: [&str; 14] = [
+const KEYS: [&str; 15] = [
     "MachineID",
     "X-ConditionMachineID",
     "X-ConditionMachineBootID",
@@ -22,6 +22,7 @@ const KEYS: [&str; 14] = [
     "Memory",
     "CPU",
     "Strategy",
+    crate::secrets::KEY,
 ];
 
 /// How a machine is chosen among the eligible machines.

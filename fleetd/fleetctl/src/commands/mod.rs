@@ -10,6 +10,7 @@ pub(crate) mod journal;
 pub(crate) mod list;
 pub(crate) mod membership;
 pub(crate) mod scale;
+pub(crate) mod secret;
 pub(crate) mod ssh;
 pub(crate) mod update;
 pub(crate) mod verify;

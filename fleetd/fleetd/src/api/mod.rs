@@ -27,6 +27,7 @@ mod pages;
 pub(crate) mod peer;
 pub(crate) mod reply;
 mod rollouts;
+pub(crate) mod secrets;
 mod states;
 mod swarm;
 mod tokens;
@@ -378,9 +379,19 @@ impl Api {
             return Err(api_error(StatusCode::NOT_FOUND, ""));
         }
         let item = item.filter(|item| !item.is_empty());
-        let only_read =
-            ["discovery", "why", "previous", "journal", "status", "events", "metrics", "health", "tasks"]
-                .contains(&resource);
+        let only_read = [
+            "discovery",
+            "why",
+            "previous",
+            "journal",
+            "status",
+            "events",
+            "metrics",
+            "health",
+            "tasks",
+            "secrets",
+        ]
+        .contains(&resource);
         if only_read && request.method() != Method::GET {
             let message = "only GET supported against this resource";
             return Err(api_error(StatusCode::METHOD_NOT_ALLOWED, message));
@@ -407,6 +418,7 @@ impl Api {
             ("addresses", address) => self.addresses(address, request.method()).await,
             ("backups", item) => self.backups(item, role, request).await,
             ("images", None) => self.record_build(role, request).await,
+            ("secrets", Some(name)) => Box::pin(self.secret(name)).await,
             ("tasks", Some(machine)) => self.tasks_on(machine).await,
             ("volumes", path) => Box::pin(self.volumes(path.unwrap_or_default(), request)).await,
             ("events", None) => Ok(self.events()),

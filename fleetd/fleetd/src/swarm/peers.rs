@@ -6,6 +6,7 @@
 //! | `GET ready` | any node | a manager | wait until the swarm counts the caller as ready |
 //! | `POST leave` | a node that leaves | another manager | announce that the caller is leaving |
 //! | `GET data/TASK/ID` | the task's node | a manager | fetch a secret or config |
+//! | `GET unit-secrets/NAME` | a unit's node | a manager | fetch a secret that the unit names |
 //! | `POST images` | a task's node | a manager | have the task's image copied to the caller |
 //! | `GET cluster-images` | a worker | a manager | list the cluster's protected images |
 //! | `GET machine-images` | a manager | any node | list the node's protected images |
@@ -22,7 +23,7 @@ use anyhow::{Context as _, bail, ensure};
 use bytes::Bytes;
 use fleet_join::MemberRole;
 use http::{Method, Request, StatusCode};
-use http_body_util::{BodyExt as _, Full};
+use http_body_util::BodyExt as _;
 use swarm_api::{Availability, NodeRole, NodeState};
 use swarm_node::wire::Registration;
 
@@ -30,7 +31,8 @@ use super::error::{self, status};
 use super::socket::NOT_A_MANAGER;
 use super::{Membership, Node, Result};
 use crate::api::peer::{Body, PeerRequest};
-use crate::api::reply::{Reply, empty, json, with_body};
+use crate::api::reply::{Reply, empty, json};
+use crate::api::secrets::content;
 
 /// The path prefix of calls between nodes.
 pub(crate) const PEER_PATH: &str = "/swarm-node/";
@@ -51,7 +53,9 @@ impl Node {
 
     async fn route_peer(&self, caller: &str, role: MemberRole, request: Request<Bytes>) -> Result<Reply> {
         let path: Vec<&str> = request.uri().path().trim_start_matches(PEER_PATH).split('/').collect();
-        if ["register", "ready", "leave", "data", "images", "cluster-images"].contains(&path[0]) {
+        if ["register", "ready", "leave", "data", "unit-secrets", "images", "cluster-images"]
+            .contains(&path[0])
+        {
             ensure!(self.is_manager(), status(503, NOT_A_MANAGER));
             self.prepare().await?;
         }
@@ -61,10 +65,8 @@ impl Node {
             }
             ("GET", ["ready"]) => self.until_ready(caller).await.map(|()| empty(StatusCode::OK)),
             ("POST", ["leave"]) => self.expel(caller).await.map(|()| empty(StatusCode::OK)),
-            ("GET", ["data", task, id]) => {
-                let data = self.control.secret_for(caller, task, id).await?;
-                Ok(with_body(StatusCode::OK, "application/octet-stream", Full::new(data).boxed()))
-            }
+            ("GET", ["data", task, id]) => Ok(content(self.control.secret_for(caller, task, id).await?)),
+            ("GET", ["unit-secrets", name]) => Box::pin(self.unit_secret(caller, name)).await.map(content),
             ("POST", ["volumes", id, transfer, step]) => {
                 Box::pin(self.serve_volume(caller, [id, transfer, step], request.body().clone())).await
             }
@@ -89,6 +91,26 @@ impl Node {
             }
             _ => Err(status(403, format!("machine {caller} may not do that"))),
         }
+    }
+
+    /// Answers a unit of this machine that asks for a secret.
+    pub(crate) async fn answer_unit_secret(&self, name: &str) -> Reply {
+        let fetch = async {
+            if !self.is_manager() {
+                let path = format!("{PEER_PATH}unit-secrets/{name}");
+                return self.membership.call_manager(Method::GET, &path, Bytes::new()).await;
+            }
+            self.prepare().await?;
+            self.unit_secret(&self.membership.api.machine, name).await
+        };
+        fetch.await.map_or_else(error::to_peer, content)
+    }
+
+    async fn unit_secret(&self, machine: &str, name: &str) -> Result<Bytes> {
+        if let Some(reason) = self.membership.api.refusal_of_secret(machine, name).await? {
+            bail!(status(403, reason));
+        }
+        Ok(self.control.secret_named(name).await?)
     }
 
     async fn register(

@@ -104,11 +104,33 @@ fn a_worker_runs_its_units_and_leaves_the_cluster_to_managers() {
         assert_eq!(answer.status, 200, "{path}: {answer:?}");
     }
 
+    let naming = |section: &str| {
+        let unit =
+            format!("[Service]\nExecStart=/bin/sleep infinity\n[X-Fleet]\nSecret=password\n{section}\n");
+        json!({ "desiredState": "launched", "options": options(&unit) }).to_string()
+    };
+    let marked = naming("MachineID=m3\nMachineMetadata=rmachine.role==worker");
+    assert_eq!(manager.put_json("/units/marked.service", &marked).status, 201);
+
     // A unit could read secrets, so workers may no longer submit units once the swarm has a secret.
     let answer = create_secret(&world);
     assert_eq!(answer.status, 201, "{answer:?}");
     let answer = worker.put_json("/units/b.service", &body);
     assert!(answer.status == 403 && answer.message().contains("while the swarm has secrets"), "{answer:?}");
+
+    // A machine gets the secret only while it has a unit that names it, and that no worker could have written.
+    let readers =
+        || world.machines.iter().map(|it| it.call("GET", "/secrets/password", "").status).collect::<Vec<_>>();
+    eventually("the marked unit runs", SOON, || equal!(world.runners("marked.service"), [2]));
+    assert_eq!(readers(), [403, 403, 403]);
+    assert_eq!(manager.put_json("/units/own.service", &naming("MachineID=m2")).status, 201);
+    eventually("the unit's worker gets the secret", SOON, || equal!(readers(), [403, 200, 403]));
+    assert_eq!(worker.call("GET", "/secrets/password", "").body, "x");
+    assert_eq!(worker.call("GET", "/secrets/other", "").status, 403);
+    let global = naming("Global=true\nMachineMetadata=rmachine.role=manager");
+    assert_eq!(manager.put_json("/units/global.service", &global).status, 201);
+    assert_eq!(manager.call("DELETE", "/units/own.service", "").status, 204);
+    eventually("only the manager gets the secret", SOON, || equal!(readers(), [200, 403, 403]));
 
     // A manager performs cluster operations on the worker's behalf, but refuses changes that concern other machines.
     eventually("each machine's certificate is known, so that it can be revoked", SOON, || {

@@ -28,6 +28,25 @@ impl Control {
         Ok(if is_template { self.expand(&task, id, content).await?.into() } else { content.into() })
     }
 
+    /// Returns the content of the secret with this name. The caller decides who may see it.
+    ///
+    /// # Errors
+    /// Fails if there is no such secret, or if it is a template, which only a task can fill in.
+    pub async fn secret_named(&self, name: &str) -> Result<Bytes> {
+        let find = |state: &State| {
+            let found = state.files(FileKind::Secret).iter().find(|(_, file)| file.spec.name == name);
+            let (id, file) = found.ok_or_else(|| ApiError::not_found("secret", name))?;
+            if file.spec.templating.as_ref().is_some_and(|driver| !driver.name.is_empty()) {
+                return Err(ApiError::bad_request(format!(
+                    "secret {name} is a template, which only services can use"
+                )));
+            }
+            Ok(id.clone())
+        };
+        let id = self.read(find).await?;
+        Ok(self.required_content(&id).await?.into())
+    }
+
     /// Returns the content of a secret or config, or `None` if it has been removed.
     pub(crate) async fn content(&self, id: &str) -> Result<Option<Vec<u8>>> {
         let Some(pair) = self.client.get(keys::data(id)).await.map_err(store_error)? else { return Ok(None) };
