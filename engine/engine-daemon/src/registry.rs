@@ -43,6 +43,27 @@ impl Daemon {
         })
     }
 
+    /// Pulls what [`Self::pull`] would, for another engine that has no login. The images get no names here, because
+    /// they may be of another architecture.
+    pub fn pull_unnamed(
+        &self,
+        reference: Reference,
+        all_tags: bool,
+        auth: Auth,
+        platform: Option<Platform>,
+        sink: Arc<dyn Sink>,
+    ) -> BoxFuture<'_, Result<Vec<(Reference, ImageId)>>> {
+        Box::pin(async move {
+            let registry = self.registry().without_naming();
+            let store = self.store.lease();
+            if all_tags {
+                return Ok(registry.pull_all(&store, &reference, &auth, platform.as_ref(), &sink).await?);
+            }
+            let id = registry.pull(&store, &reference, &auth, platform.as_ref(), &sink).await?;
+            Ok(vec![(reference.with_default_tag(), id)])
+        })
+    }
+
     /// Pulls a build's base image. The image stays untagged if `leaves_name` is set, or if tagging it would make
     /// `docker run NAME` use a different architecture.
     pub(super) async fn pull_base(

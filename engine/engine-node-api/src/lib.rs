@@ -9,6 +9,8 @@
 //! | `POST /_node/close` | | makes the routing mesh refuse new connections on this machine |
 //! | `GET /_node/attachments` | | a line of [`Attachments`] now and after each change |
 //! | `PUT /_node/containers/{id}/files` | a list of [`File`] | mounts the files at the container's next start; read-only, unless a parameter `writable` names the target |
+//! | `POST /_node/images/pull` | | pulls as `/images/create` does, but names no image; the last message's `aux` maps names to ids |
+//! | `POST /_node/images/{id}/digest?name=NAME@DIGEST` | | gives a copy of such an image its digest |
 //! | `GET /_node/ports` | | a list of [`IngressPort`] |
 //! | `GET /_node/volumes` | | [`volumes::Holdings`] |
 //! | `POST /_node/volumes` | [`volumes::Change`] | performs the change |

@@ -110,6 +110,8 @@ static ROUTES: &[Route] = &[
     route!("GET", "/_node/attachments", node::attachments),
     route!("PUT", "/_node/containers/{name}/files", node::set_files(name)),
     route!("GET", "/_node/layers", transfer::layers),
+    route!("POST", "/_node/images/pull", transfer::pull_for_copy),
+    route!("POST", "/_node/images/{name}/digest", transfer::name_copy(name)),
     route!("GET", "/_node/ports", node::ports),
     route!("GET", "/_node/volumes", node::volumes),
     route!("POST", "/_node/volumes", node::change_volume),

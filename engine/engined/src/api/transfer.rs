@@ -3,9 +3,10 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use engine_daemon::Daemon;
+use engine_daemon::{Daemon, blocking};
 use engine_image::pipe::{pipe, pipe_out};
-use engine_image::{Digest, ImageError, ImportOptions, Platform};
+use engine_image::registry::Auth;
+use engine_image::{Digest, Event, ImageError, ImportOptions, Platform, Reference, Sink as _};
 use http::StatusCode;
 use tokio::io::AsyncReadExt;
 
@@ -129,31 +130,67 @@ async fn import(d: &Arc<Daemon>, call: &mut Call<'_>, source: &str) -> ApiResult
     progress::stream(call, false, |sink| async move { Ok(d.import_image(tree, options, sink).await?) }).await
 }
 
-async fn pull(d: &Arc<Daemon>, call: &mut Call<'_>) -> ApiResult {
-    let name = call.query.text("fromImage");
-    let tag = call.query.text("tag");
-    let reference = engine_image::reference::with_tag_or_digest(name, tag).map_err(ImageError::from)?;
-    // A name without a tag or digest pulls all of the repository's tags.
-    let all = tag.is_empty() && engine_image::Reference::parse(name).is_ok_and(|name| name.is_name_only());
-    let platform = match call.query.text("platform") {
-        "" => None,
-        text => Some(Platform::parse(text)?),
-    };
-    if reference.domain() == "docker.io" && reference.path() == "library/scratch" {
-        return Err(ApiError::bad("'scratch' is a reserved name"));
+/// What a request to pull asks for.
+struct Pull {
+    reference: Reference,
+    all_tags: bool,
+    auth: Auth,
+    platform: Option<Platform>,
+}
+
+impl Pull {
+    fn of(call: &Call<'_>) -> Result<Self, ApiError> {
+        let name = call.query.text("fromImage");
+        let tag = call.query.text("tag");
+        let reference = engine_image::reference::with_tag_or_digest(name, tag).map_err(ImageError::from)?;
+        // A name without a tag or digest pulls all of the repository's tags.
+        let all_tags = tag.is_empty() && Reference::parse(name).is_ok_and(|name| name.is_name_only());
+        let platform = match call.query.text("platform") {
+            "" => None,
+            text => Some(Platform::parse(text)?),
+        };
+        if reference.domain() == "docker.io" && reference.path() == "library/scratch" {
+            return Err(ApiError::bad("'scratch' is a reserved name"));
+        }
+        Ok(Self { reference, all_tags, auth: call.registry_auth(), platform })
     }
-    let auth = call.registry_auth();
+}
+
+async fn pull(d: &Arc<Daemon>, call: &mut Call<'_>) -> ApiResult {
+    let Pull { reference, all_tags, auth, platform } = Pull::of(call)?;
     let d = d.clone();
     progress::stream(call, true, |sink| async move {
-        d.pull(reference, all, auth, platform, sink).await?;
+        d.pull(reference, all_tags, auth, platform, sink).await?;
         Ok(())
     })
     .await
 }
 
+/// Handles `POST /_node/images/pull`, which pulls images that a manager then copies to a worker.
+pub(super) async fn pull_for_copy(d: &Arc<Daemon>, call: &mut Call<'_>) -> ApiResult {
+    let Pull { reference, all_tags, auth, platform } = Pull::of(call)?;
+    let d = d.clone();
+    progress::stream(call, true, |sink| async move {
+        let pulled = d.pull_unnamed(reference, all_tags, auth, platform, sink.clone()).await?;
+        let names = pulled.iter().map(|(name, id)| (name.to_string(), id.to_string()));
+        sink.event(Event::Aux { push: false, value: names.collect() });
+        Ok(())
+    })
+    .await
+}
+
+/// Handles `POST /_node/images/{id}/digest`, which gives a copied image the digest by which a manager pulled it.
+pub(super) async fn name_copy(d: &Arc<Daemon>, call: &mut Call<'_>, id: &str) -> ApiResult {
+    let reference = Reference::parse(call.query.text("name")).map_err(ImageError::from)?;
+    let daemon = d.clone();
+    let id = id.to_owned();
+    blocking(move || daemon.tag_image(&id, &reference)).await?;
+    call.empty(StatusCode::CREATED).await
+}
+
 pub(super) async fn push(d: &Arc<Daemon>, call: &mut Call<'_>, name: &str) -> ApiResult {
     let reference = match call.query.text("tag") {
-        "" => engine_image::Reference::parse(name),
+        "" => Reference::parse(name),
         tag => engine_image::reference::with_optional_tag(name, tag),
     };
     let reference = reference.map_err(ImageError::from)?;

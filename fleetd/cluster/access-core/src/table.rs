@@ -101,7 +101,7 @@ pub const ROWS: &[Row] = &[
               /images/**/tag /commit /build /build/prune /build/cancel /grpc /session /volumes/create /volumes/prune
               /networks/prune /networks/*/connect /networks/*/disconnect /nodes/*/update /swarm/init /swarm/join
               /swarm/leave /swarm/update /swarm/unlock /_node/drain /_node/close
-              /_node/workstation /_node/workstation/answers /_node/volumes
+              /_node/workstation /_node/workstation/answers /_node/volumes /_node/images/pull /_node/images/*/digest
               /_node/pod-containers/*/pause /_node/pod-containers/*/unpause
          PUT /containers/**/archive /_node/networks /_node/keys /_node/containers/*/files /_node/staging/*
          DELETE /containers/** /images/** /volumes/** /nodes/* /_node/networks"),
@@ -146,8 +146,8 @@ pub const ROWS: &[Row] = &[
     no_user(Api::Fleet, "register, renew the certificate and leave as a machine; get the images of its own tasks",
         "GET access/standing /swarm-node/ready /swarm-node/cluster-images
          POST join/renew /swarm-node/register /swarm-node/images /swarm-node/leave").and_workers(),
-    no_user(Api::Fleet, "the secrets of another machine's tasks, and the files of its volumes; requests from managers to nodes",
-        "GET /swarm-node/data/*/* /swarm-node/machine-images /swarm-node/machine-ports /swarm-node/**
+    no_user(Api::Fleet, "the secrets of another machine's tasks and units, and the files of its volumes; requests from managers to nodes",
+        "GET secrets/* /swarm-node/unit-secrets/* /swarm-node/data/*/* /swarm-node/machine-images /swarm-node/machine-ports /swarm-node/**
          POST /swarm-node/volumes/*/*/* /swarm-node/volume-backups"),
     row(Api::Store, Read, "read the keys that no rule closes; leases without closed keys; members, status and metrics",
         "GET /version /health /livez /livez/* /readyz /readyz/* /metrics /debug/vars

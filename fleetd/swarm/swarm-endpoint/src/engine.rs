@@ -238,16 +238,25 @@ impl Engine {
         self.while_up(sender.while_up(copy)).await
     }
 
-    /// Copies the image that has this tag on `sender`, and gives the copy the same tag.
-    pub(crate) async fn copy_tagged(&self, sender: &Self, tag: &str) -> Result<()> {
+    /// Copies the image with this id from `sender`, and gives the copy a name, which has a tag or a digest.
+    pub(crate) async fn copy_pulled(&self, sender: &Self, name: &str, id: &str) -> Result<()> {
         let failed = |error: &dyn std::error::Error| ApiError::new(500, error_causes::with_causes(error));
         let source = sender.client();
         let receiver = self.client();
         let copy = async {
-            let image = image_copy::inspect(&source, tag).await.map_err(|error| failed(&error))?;
-            let id = image.ok_or_else(|| failed(&image_copy::CopyError::Missing))?.id;
-            image_copy::copy(&source, &receiver, &id).await.map_err(|error| failed(&error))?;
-            image_copy::tag(&receiver, &id, tag).await.map_err(|error| failed(&error))
+            image_copy::copy(&source, &receiver, id).await.map_err(|error| failed(&error))?;
+            if !name.contains('@') {
+                return image_copy::tag(&receiver, id, name).await.map_err(|error| failed(&error));
+            }
+            let request =
+                engine_client::Request::post(format!("/_node/images/{id}/digest")).with("name", name);
+            match receiver.call(&request).await {
+                Err(engine_client::Error::Status(http::StatusCode::NOT_FOUND, _)) => Err(ApiError::new(
+                    500,
+                    "its engine is too old to get a private image by digest: upgrade the machine, or use a tag",
+                )),
+                named => named.map(drop).map_err(|error| failed(&error)),
+            }
         };
         self.while_up(sender.while_up(Box::pin(copy))).await
     }

@@ -102,7 +102,7 @@ fn logs_come_from_all_machines_and_follow_new_tasks() {
 }
 
 /// Starts a registry on the node's loopback for the user `me` with the password `secret`.
-const REGISTRY: &str = r#"echo 'me:$2b$04$av1CGKXF31y1aTFnCP28.e8JF/Wyh1H4nuUPljS2DNB6kI1jsDamy' >users
+pub(crate) const REGISTRY: &str = r#"echo 'me:$2b$04$av1CGKXF31y1aTFnCP28.e8JF/Wyh1H4nuUPljS2DNB6kI1jsDamy' >users
 echo "{version: 0.1, storage: {filesystem: {rootdirectory: $PWD/registry}}, http: {addr: '127.0.0.1:5000'},
   auth: {htpasswd: {realm: test, path: users}}}" >registry.yml
 setsid -f docker-registry serve registry.yml >registry.log 2>&1"#;

@@ -1,9 +1,8 @@
 //! Keeps a client's registry login away from workers. A worker pulls without the login. If that fails, it gets a copy
-//! of the image that a manager pulled with the login. Only if no copy can serve does the worker get the login.
+//! of the image that a manager pulled for it with the login.
 
 use engine_image::registry::Auth;
 
-use super::images::repository;
 use crate::client::Request;
 use crate::engine::Engine;
 use crate::lock;
@@ -26,46 +25,23 @@ pub(super) fn request_for(engine: &Engine, request: &Request) -> Request {
     request
 }
 
-/// Returns whether `manager` pulls the image that `worker` would pull.
-pub(super) fn can_pull_for(manager: &Engine, worker: &Engine, pull: &Request) -> bool {
-    let architecture = |engine: &Engine| lock(&engine.info).architecture.clone();
-    let needed = architecture(worker);
-    manager.is_manager() && (!pull.parameter("platform").is_empty() || architecture(manager) == needed)
-}
-
-/// Returns the name that a pull gives its image, or `None` for a pull by digest or of all tags.
-pub(super) fn tagged_name(pull: &Request) -> Option<String> {
-    let image = pull.parameter("fromImage");
-    let tag = pull.parameter("tag");
-    if image.contains('@') || tag.contains(':') {
-        None
-    } else if !tag.is_empty() {
-        Some(format!("{}:{tag}", repository(image)))
-    } else if repository(image) == image {
-        None
-    } else {
-        Some(image.to_owned())
-    }
+/// Returns the request with which a manager pulls what `worker` would get from `pull`.
+pub(super) fn on_behalf_of(worker: &Engine, pull: &Request) -> Request {
+    let platform = match pull.parameter("platform") {
+        "" => format!("linux/{}", lock(&worker.info).architecture),
+        chosen => chosen.to_owned(),
+    };
+    let mut request = Request::post("/_node/images/pull")
+        .with("fromImage", pull.parameter("fromImage"))
+        .with("tag", pull.parameter("tag"))
+        .with("platform", &platform);
+    request.headers = pull.headers.clone();
+    request
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn only_a_single_tag_is_copied() {
-        for (image, tag, name) in [
-            ("host:5000/web", "1", Some("host:5000/web:1")),
-            ("web:2", "", Some("web:2")),
-            ("web:2", "3", Some("web:3")),
-            ("host:5000/web", "", None),
-            ("web", "sha256:ab", None),
-            ("web@sha256:ab", "", None),
-        ] {
-            let pull = Request::post("/images/create").with("fromImage", image).with("tag", tag);
-            assert_eq!(tagged_name(&pull).as_deref(), name, "{image} {tag}");
-        }
-    }
 
     #[test]
     fn an_empty_header_is_not_a_login() {

@@ -42,28 +42,38 @@ pub(super) async fn pull(engines: &[Arc<Engine>], engine: &Engine, image: &str, 
         .with("tag", if has_tag { "" } else { "latest" })
         .with("platform", create.parameter("platform"));
     request.headers = create.headers.clone();
-    let pulled = pull_on(engine, &request).await;
+    let pulled = pull_on(engine, &request).await.map(drop);
     if !lacks_login(engine, &request, &pulled) {
         return pulled;
     }
-    let manager = engines.iter().find(|it| it.is_up() && login::can_pull_for(it, engine, &request));
-    if let Some(manager) = manager {
-        pull_on(manager, &request).await?;
-    }
-    supply(manager.map(Arc::as_ref), engine, &request).await
+    let managers: Vec<_> = engines.iter().filter(|it| it.is_up() && it.is_manager()).cloned().collect();
+    supply(&managers, engine, &request).await
 }
 
-/// Copies the image that `manager` has pulled to `worker`. A copy has no digest, and must be of the worker's
-/// architecture, so the worker may have to pull with the login after all.
-async fn supply(manager: Option<&Engine>, worker: &Engine, pull: &Request) -> Result {
-    match manager.zip(login::tagged_name(pull)) {
-        Some((manager, name)) => worker.copy_tagged(manager, &name).await,
-        None => finish(worker, begin_with_login(worker, pull, client::full("")).await?).await.map(drop),
+/// Has one of the `managers` pull for `worker`, and copies the images.
+async fn supply(managers: &[Arc<Engine>], worker: &Engine, pull: &Request) -> Result {
+    let request = login::on_behalf_of(worker, pull);
+    let mut failure = ApiError::new(503, "a private image needs a manager to pull it, and none is up");
+    for manager in managers {
+        match pull_on(manager, &request).await {
+            Ok(messages) => {
+                let images = messages.iter().find_map(|it| it["aux"].as_object());
+                for (name, id) in images.ok_or_else(|| ApiError::new(500, "a manager's pull broke off"))? {
+                    worker.copy_pulled(manager, name, id.as_str().unwrap_or_default()).await?;
+                }
+                return Ok(());
+            }
+            // An engine of release 0.5.0 lacks the route.
+            Err(error) if error.message == "page not found" => {}
+            Err(error) if error.status == client::UNREACHABLE => failure = error,
+            Err(error) => return Err(error),
+        }
     }
+    Err(failure)
 }
 
-async fn pull_on(engine: &Engine, request: &Request) -> Result {
-    finish(engine, begin(engine, request, client::full("")).await?).await.map(drop)
+async fn pull_on(engine: &Engine, request: &Request) -> Result<Vec<Value>> {
+    finish(engine, begin(engine, request, client::full("")).await?).await
 }
 
 /// Returns whether a worker's pull may have failed because it did not get the request's login.
@@ -79,10 +89,10 @@ async fn copy_to_workers(request: &Request, outcomes: Answers<Result>) -> Answer
     let mut copies = Vec::new();
     for (engine, mut outcome) in outcomes {
         let needs_copy = !managers.is_empty() && lacks_login(&engine, request, &outcome);
-        let manager = managers.iter().find(|it| login::can_pull_for(it, &engine, request)).cloned();
+        let managers = &managers;
         copies.push(async move {
             if needs_copy {
-                outcome = supply(manager.as_deref(), &engine, request).await;
+                outcome = supply(managers, &engine, request).await;
             }
             (engine, outcome)
         });
@@ -182,22 +192,22 @@ async fn distribute(mut archive: ReaderStream<engine_http::Body>, mut outlets: A
 }
 
 async fn begin(engine: &Engine, request: &Request, body: Body) -> Result<Messages> {
-    begin_with_login(engine, &login::request_for(engine, request), body).await
-}
-
-async fn begin_with_login(engine: &Engine, request: &Request, body: Body) -> Result<Messages> {
+    let request = &login::request_for(engine, request);
     engine
         .while_up(async { client::successful(engine.upload(request, body).await?).await })
         .await
         .map(client::messages)
 }
 
-/// Reads an engine's messages to the end, and returns the first 1000 that are not about the progress of a layer.
+/// Reads an engine's messages to the end. Returns its structured results, and the first 1000 other messages that are not
+/// about the progress of a layer.
 async fn finish(engine: &Engine, mut messages: Messages) -> Result<Vec<Value>> {
     const MAX_RESULTS: usize = 1000;
     let mut results = Vec::new();
     while let Some(message) = next(engine, &mut messages).await? {
-        if message["id"].is_null() && message["progress"].is_null() && results.len() < MAX_RESULTS {
+        let has_room =
+            results.len() < MAX_RESULTS || results.len() == MAX_RESULTS && message["aux"].is_object();
+        if message["id"].is_null() && message["progress"].is_null() && has_room {
             results.push(message);
         }
     }

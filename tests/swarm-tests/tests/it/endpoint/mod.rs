@@ -3,6 +3,7 @@
 mod capacity;
 mod everyday;
 mod failures;
+mod logins;
 mod manage;
 
 use swarm_tests::Node;
