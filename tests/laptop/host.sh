@@ -13,7 +13,7 @@ steps() {
     echo config time_zone taken_port host_network registry own_certificate binds nested_bind \
         foreign_data root_chown cured_data sockets_and_devices socket_group modules low_ports \
         lan_closed root_neighbour_is_refused lan_open root_neighbour_is_served lan_closed_again \
-        root_neighbour_is_refused migrate killed_migrate snapshot root_travel taken_at_boot two_machines taken_by_service
+        root_neighbour_is_refused migrate migrated_acls killed_migrate killed_socket snapshot root_travel taken_at_boot two_machines taken_by_service
 }
 
 # has TEXT PART...
@@ -305,6 +305,30 @@ migrate() {
     fails 'own engine' rmachine migrate --from rmachine-dev dev
 }
 
+# The mode of `secret` shows the ACL's mask, although its group may do nothing.
+migrated_acls() {
+    mkdir -p acls/inherits
+    install -m 600 /dev/null acls/secret
+    setfacl -m u:1234:rw acls/secret
+    setfacl -m d:g:43:rx acls/inherits
+    local expected=$(cd acls; getfacl -nc secret inherits)
+    local tools=(--mount type=bind,src=/usr,dst=/usr,ro --mount type=bind,src=/usr/lib,dst=/lib,ro
+        --mount type=bind,src=/usr/lib64,dst=/lib64,ro)
+    other run --rm --network none "${tools[@]}" -v ~/acls:/from -v acls:/d old:1 /usr/bin/cp -a /from/. /d
+    says 'MB copied' rmachine migrate --from former --volume acls dev
+    [[ $said != *warning* ]] || { echo "$said" >&2; return 1; }
+    rmachine ssh dev "sudo tar --xattrs --xattrs-include='system.*' -C /var/lib/docker/volumes/acls/_data -c ." > acls.tar
+    mkdir copied_acls
+    tar --xattrs --xattrs-include='system.*' -C copied_acls -xpf acls.tar
+    cd copied_acls
+    prints "$expected" getfacl -nc secret inherits
+}
+
+killed_socket() {
+    kill -KILL $(pgrep -u "$UID" -f "$HOME/.* serve-socket dev")
+    eventually docker ps
+}
+
 # Neither a prune nor a container that uses it makes a partial volume look complete.
 killed_migrate() {
     local before
@@ -319,7 +343,7 @@ killed_migrate() {
     prints "$before" inventory
     docker rm early
     docker volume rm big
-    says ACLs rmachine migrate --from former --volume big dev
+    says 'MB copied' rmachine migrate --from former --volume big dev
     prints "$(other run --rm --network none -v big:/d old:1 md5sum /d/file)" run -v big:/d app md5sum /d/file
     says 'keeps its volume big' rmachine migrate --from former --volume big dev
 }

@@ -35,6 +35,22 @@ pub fn get(url: &str, keys: &Path, path: &str, limit: Duration) -> Result<Vec<u8
     request(url, keys, None, path, limit)
 }
 
+/// Sends a POST without a body to the engine at `tcp://HOST:PORT`.
+pub fn post(url: &str, keys: &Path, path: &str, limit: Duration) -> Result<(), Failure> {
+    let (host, port) = address_in(url)?;
+    let failed = |error| request_failure(url, error);
+    let stream = connect((host, port), client_config(keys)?, Instant::now() + limit).map_err(failed)?;
+    let request = blocking_http::Request::new("POST", &format!("{host}:{port}"), path);
+    match request.send(stream, &[]).map_err(failed)?.status {
+        200..300 => Ok(()),
+        status => Err(Failure::new(format!("the engine at {url} answers {status} to {path}"))),
+    }
+}
+
+fn address_in(url: &str) -> Result<(&str, u16), Failure> {
+    host_and_port(url).ok_or_else(|| Failure::new(format!("`{url}` has no numeric address and port")))
+}
+
 /// Checks that an engine answers at `url`, and that it is this machine's.
 pub fn ping(machine: &Machine, url: &str, limit: Duration) -> Result<(), Failure> {
     request(url, &machine.place.dir, certificate::engine_name(machine), "/_ping", limit).map(drop)
@@ -107,8 +123,7 @@ fn request(
     path: &str,
     limit: Duration,
 ) -> Result<Vec<u8>, Failure> {
-    let (host, port) =
-        host_and_port(url).ok_or_else(|| Failure::new(format!("`{url}` has no numeric address and port")))?;
+    let (host, port) = address_in(url)?;
     let failed = |error| request_failure(url, error);
     let mut stream = connect((host, port), client_config(keys)?, Instant::now() + limit).map_err(failed)?;
     if let Some(name) = name {

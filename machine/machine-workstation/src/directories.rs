@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use client::Request;
 use machine_control::context::Context;
-use machine_control::failure::Failure;
+use machine_control::failure::{Failure, warn};
 use machine_control::machine::{Machine, READY_LIMIT, locked, paused};
 use machine_control::progress::Silent;
 use machine_core::directory::{self, Directory, check_apart, check_source, locate};
@@ -95,6 +95,19 @@ pub fn ensure_all(context: &Context, machine: &mut Machine, observer: &dyn Obser
         }
     }
     Ok(())
+}
+
+/// Replaces the file server of a running machine if it has died, and waits for the shares to be mounted again. Returns
+/// whether there is a new server. The caller holds the machine's lock.
+pub(crate) fn revive(context: &Context, machine: &mut Machine) -> Result<bool, Failure> {
+    if client::is_listening(&machine.place) || !has_server(context, machine, &Silent)? {
+        return Ok(false);
+    }
+    let change = Change { context, observer: &Silent, has_server: true, is_on: true };
+    for share in machine.driver.directories().iter().filter(|share| share.source.exists()) {
+        warn(change.mount(machine, share));
+    }
+    Ok(true)
 }
 
 /// Reports the shares that are still missing although the machine is ready.

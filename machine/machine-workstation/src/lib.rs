@@ -10,6 +10,7 @@
 pub mod autostart;
 pub mod directories;
 pub mod ports;
+pub mod revival;
 pub mod settings;
 pub mod sleep;
 pub mod socket;

@@ -6,7 +6,8 @@
 //! while the init system waits as it would for any other process. This approach needs no systemd unit, and works for a
 //! plain `kill` too.
 //!
-//! The watcher also resumes a machine once a full disk has room again, and passes network changes on to the machine.
+//! The watcher also resumes a machine once a full disk has room again, passes network changes on to the machine, and
+//! has the machine's other background processes replaced if they die.
 
 use std::os::fd::{AsFd as _, OwnedFd};
 use std::process::ExitCode;
@@ -28,6 +29,7 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use workstation_os::Notifications;
 
+use crate::revival;
 use crate::settings::network::Follower;
 
 const TICK_MILLISECONDS: u16 = 500;
@@ -64,6 +66,11 @@ pub fn run(context: &Context, name: &MachineName) -> Result<ExitCode, Failure> {
     // A chore that waits for the machine must not delay its shutdown. The thread ends with the process.
     let (round, rounds) = sync_channel(1);
     thread::spawn(move || do_chores(for_chores, &rounds));
+    let (check, checks) = sync_channel(1);
+    // The path is read now, because it is lost once an upgrade has replaced the program.
+    if let Ok(program) = std::env::current_exe() {
+        thread::spawn(move || revival::keep_alive(&program, &checks));
+    }
     // If one of these sources is unavailable, its events are just noticed later.
     let events: Vec<_> =
         [Notifications::of_signals(&SIGNALS), Notifications::of_routes()].into_iter().flatten().collect();
@@ -85,6 +92,7 @@ pub fn run(context: &Context, name: &MachineName) -> Result<ExitCode, Failure> {
         } else {
             // If a round of chores is already queued, there is no need for another.
             let _ = round.try_send(());
+            let _ = check.try_send(());
         }
     }
 }

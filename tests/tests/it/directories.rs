@@ -67,18 +67,16 @@ fn containers_see_the_files_that_their_user_edits() -> Result<()> {
     here.sh("rmachine pause web; rmachine resume web")?;
     sees_all()?;
 
-    // If the file server was killed, mounting any share again starts a new server.
+    // A file server that was killed is replaced, and the container with a restart policy gets its share back.
     let servers = || processes_naming(&format!("{}\0serve-directory", here.store().display()));
     ensure!(servers().len() == 1, "{:?}", servers());
     here.sh(&format!("kill -9 {}", servers()[0]))?;
-    eventually("the file server ends", LIMIT, || servers().is_empty())?;
-    ensure!(here.rmachine(&["mount", "web"])?.contains("not served"));
-    here.sh("rmachine mount ~/outer:/mnt/nest web")?;
+    has_started(3)?;
     sees_all()?;
 
     // The connection may end before the command does.
     let _ = here.as_root("web", "systemctl reboot");
-    has_started(3)?;
+    has_started(4)?;
     eventually("all are mounted after a reboot", LIMIT, || sees_all().is_ok())?;
     here.rmachine(&["kill", "web"])?;
     eventually("the file server ends with its machine", LIMIT, || servers().is_empty())

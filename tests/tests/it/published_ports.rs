@@ -96,6 +96,9 @@ fn what_containers_publish_is_open_here_while_they_run() -> Result<()> {
     let companion = companions(&here);
     ensure!(companion.len() == 1, "{companion:?}");
     ran(std::process::Command::new("kill").args(["-9", &companion[0].to_string()]))?;
+    eventually("the companion is replaced without a command", SOON, || {
+        companions(&here).iter().any(|pid| *pid != companion[0]) && says_hello(plain)
+    })?;
     docker(&["rm", "-f", "site"])?;
     eventually("a new companion closes what the last one left", SOON, || !is_open(plain))?;
 

@@ -50,7 +50,7 @@ pub const OWN: [u16; 4] = [SSH_PORT, ENGINE_PORT, KV_PORT, FLEET_PORT];
 /// through this text.
 pub const NEEDS_ROOT: &str = "only root may open port";
 
-const SOCKET: &str = "ports.sock";
+pub(crate) const SOCKET: &str = "ports.sock";
 /// The time allowed from the start of a companion until it answers.
 const START_LIMIT: Duration = Duration::from_secs(5);
 /// The timeout for an essential response from the companion. Before it responds, the companion may have to query a busy

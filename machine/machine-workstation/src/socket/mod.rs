@@ -44,7 +44,7 @@ pub use shares::query;
 
 use crate::autostart::{self, socket_entry};
 
-const FILE: &str = "docker.sock";
+pub(crate) const FILE: &str = "docker.sock";
 const LOG: &str = "docker-socket.log";
 /// The name of the file that is created when a machine is first selected.
 const USAGE: &str = "docker-context.json";

@@ -61,4 +61,7 @@ pub(crate) struct ServeSocket {
 pub(crate) struct Watch {
     /// Name of the machine
     pub(super) name: MachineName,
+    /// Only start the machine's background processes that have died
+    #[arg(long)]
+    pub(super) revive: bool,
 }

@@ -61,7 +61,7 @@ use machine_control::context::Context;
 use machine_control::failure::Failure;
 use machine_control::joined::relay;
 use machine_types::MachineName;
-use machine_workstation::{autostart, directories, ports, socket, watcher};
+use machine_workstation::{autostart, directories, ports, revival, socket, watcher};
 
 use crate::cli::Cli;
 
@@ -251,5 +251,7 @@ commands! {
     Volume(volume::VolumeArgs) => volume::run,
     /// Shut a machine down together with the workstation
     #[command(hide = true)]
-    WatchMachine(background::Watch) => |context, args| watcher::run(context, &args.name),
+    WatchMachine(background::Watch) => |context, args| {
+        if args.revive { revival::run(context, &args.name) } else { watcher::run(context, &args.name) }
+    },
 }
