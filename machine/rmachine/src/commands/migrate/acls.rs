@@ -30,7 +30,7 @@ impl Program {
     /// Fetches the program from the machine.
     pub(super) fn of(machine: &Machine) -> Result<Self, Failure> {
         let script = format!(
-            "shim=$(command -v engine-shim) && \"$shim\" {LIST} /dev/null 2>/dev/null && base64 < \"$shim\"; true"
+            "shim=$(command -v engine-shim) && \"$shim\" {SET} / </dev/null 2>/dev/null && base64 < \"$shim\"; true"
         );
         let text: String = shell(machine)?.run(&script)?.split_whitespace().collect();
         let program = STANDARD.decode(text).ok().filter(|program| !program.is_empty());
