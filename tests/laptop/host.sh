@@ -352,10 +352,11 @@ snapshot() {
     start db --restart unless-stopped -p 15432:80 -v ~/db:/db app sh -c "$SERVE"
     start web --restart unless-stopped -p 15480:80 -v ~/web:/web app sh -c "$SERVE"
     rmachine stop dev
-    for command in 'snapshot dev --name one' 'restore dev one' 'clone dev two'; do
+    for command in 'snapshot dev --name one' 'restore dev one'; do
         says "$HOME/db" rmachine $command
         prints 1 grep -c 'shared, not copied' <<< "$said"
     done
+    rmachine clone dev two
 }
 
 # Some installers copy the zone, and leave /etc/timezone as it was.
@@ -377,6 +378,7 @@ taken_at_boot() {
 # The clone has the same containers, with the same ports.
 two_machines() {
     says 'port 15480/tcp of `web` on `two` is open at' rmachine start two
+    has "$said" "$HOME/db is read-only"
     prints true docker $(rmachine config two) inspect -f '{{.State.Running}}' web
     docker $(rmachine config two) restart web
     rmachine rm -y two

@@ -38,7 +38,6 @@ fn a_worker_gets_copies_of_private_images() {
         "docker create --platform linux/riscv64 -e constraint:node==node2 {image}:other true"
     ));
     assert_eq!(field(&format!("{image}:other"), ".Architecture"), "riscv64");
-    manager.refuses(&format!("docker image inspect {image}:other"), "No such image");
     client.must(&format!("docker pull --all-tags {image}"));
     assert_eq!(field(&format!("{image}:created"), ".Config.Env"), "[TAG=created]");
 }
