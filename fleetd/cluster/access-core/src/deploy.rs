@@ -47,6 +47,11 @@ impl Surroundings {
         }
     }
 
+    /// Records the ids of the secrets that units name. Units run as root, so the role `deploy` cannot use these either.
+    pub fn protect_secrets(&mut self, ids: impl Iterator<Item = String>) {
+        self.host_secrets.extend(ids);
+    }
+
     /// Checks that the role `deploy` may manage a service. The spec must name its networks by id.
     pub fn check_service(&self, spec: &ServiceSpec) -> Result<(), String> {
         let ServiceSpec {
@@ -139,7 +144,7 @@ impl Surroundings {
         require(*oom_score_adj >= 0, "OomScoreAdj below 0")?;
         privileges.iter().try_for_each(check_privileges)?;
         let is_shared = secrets.iter().any(|secret| self.host_secrets.contains(&secret.secret_id));
-        require(!is_shared, "Secrets of a service with access to a host")
+        require(!is_shared, "Secrets of a service with access to a host, or of a unit")
     }
 
     fn check_mount(&self, mount: &Mount) -> Result<(), String> {

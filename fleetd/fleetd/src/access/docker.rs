@@ -1,6 +1,6 @@
 //! Checks each Docker API request against the user's role, and records changes and denied requests in the audit log.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -8,8 +8,11 @@ use access_core::deploy::{self, Surroundings};
 use access_core::stacks::Scope;
 use access_core::{Role as UserRole, change, images, redact, table};
 use engine_client::Request;
+use fleet_registry::StoredUnit;
+use fleet_unit::UnitName;
 use serde_json::{Value, json};
-use swarm_api::{ApiError, MountType, NetworkSpec, ServiceSpec};
+use swarm_api::{ApiError, MountType, NetworkSpec, SecretSpec, ServiceSpec};
+use swarm_core::FileKind;
 use swarm_core::State;
 use swarm_core::admit::find;
 use swarm_endpoint::{BoxFuture, Filter, Guard};
@@ -198,7 +201,9 @@ impl Person {
         let method = request.method.clone();
         let control = &self.node.control;
         match (method.as_str(), &segments(&path)[..]) {
-            (_, ["services" | "networks", ..]) if !self.api.signer().signs() => return Err(not_a_manager()),
+            (_, ["services" | "networks" | "secrets", ..]) if !self.api.signer().signs() => {
+                return Err(not_a_manager());
+            }
             ("POST", ["images", "load"]) => {
                 let names = match scope {
                     Some(scope) => images::header_of(scope),
@@ -217,6 +222,16 @@ impl Person {
             ("DELETE", ["services", name]) => {
                 let id = self.confine_service(request, scope, Some(name)).await?;
                 request.path = format!("/services/{id}");
+            }
+            ("POST", ["secrets", "create"]) if scope.is_none() => {
+                let spec: SecretSpec = swarm_api::decode(&request.body)?;
+                self.units().await?.check(&spec.name)?;
+                request.set_json(json!(spec).to_string());
+            }
+            ("DELETE", ["secrets", term]) if scope.is_none() => {
+                let secret = control.read(|state| find::file(state, FileKind::Secret, term).cloned()).await?;
+                self.units().await?.check(&secret.spec.name)?;
+                request.path = format!("/secrets/{}", secret.id);
             }
             ("POST", ["networks", "create"]) => {
                 let spec: NetworkSpec = swarm_api::decode(&request.body)?;
@@ -247,8 +262,10 @@ impl Person {
             if has_spec { swarm_api::decode(&request.body)? } else { ServiceSpec::default() };
         let rolls_back = rolls_back(request);
         let mut cluster = Surroundings::default();
+        let mut units = Units::default();
         if scope.is_none() {
             self.survey_machines(&mut cluster, &spec).await?;
+            units = self.units().await?;
         }
         let check = |state: &State| -> Result<String, ApiError> {
             resolve_networks(state, &mut spec)?;
@@ -262,6 +279,9 @@ impl Person {
                 cluster.overlays = overlays(state);
             } else {
                 survey(&mut cluster, state);
+                let of_units =
+                    state.secrets.values().filter(|secret| units.check(&secret.spec.name).is_err());
+                cluster.protect_secrets(of_units.map(|secret| secret.id.clone()));
             }
             if let Some(scope) = scope {
                 let wanted = has_spec.then_some(&spec).into_iter().chain(restored);
@@ -279,6 +299,12 @@ impl Person {
             request.set_json(json!(spec).to_string());
         }
         Ok(id)
+    }
+
+    async fn units(&self) -> Result<Units, ApiError> {
+        let snapshot =
+            self.api.registry.snapshot().await.map_err(|error| ApiError::new(503, error.to_string()))?;
+        Ok(Units(snapshot.units))
     }
 
     /// Fills `cluster` with the machines' volumes and ports, as far as they may matter for `spec`.
@@ -299,6 +325,21 @@ impl Person {
             cluster.host_ports = &occupied - &published;
         }
         Ok(())
+    }
+}
+
+/// The cluster's units, whose secrets only administrators may use and replace.
+#[derive(Default)]
+struct Units(BTreeMap<UnitName, StoredUnit>);
+
+impl Units {
+    fn check(&self, secret: &str) -> Result<(), ApiError> {
+        match self.0.iter().find(|(name, unit)| unit.options.may_name_secret(name, secret)) {
+            Some((name, _)) => {
+                Err(needs_admin(format!("changes of the secret {secret}, which {name} names")))
+            }
+            None => Ok(()),
+        }
     }
 }
 

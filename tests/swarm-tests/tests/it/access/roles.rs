@@ -150,11 +150,19 @@ fn a_deployer_shares_nothing_with_a_host(team: &Team, ci: &User<'_>) {
         "echo a | docker secret create api-key -; docker {CREATE} --name tool {BIND} --secret api-key busybox"
     ));
     team.manager.must("docker service update -d --secret-rm api-key tool");
+    team.manager.must(
+        r"echo b | docker secret create of-1 -
+          printf '[Service]\nExecStart=/bin/true\n[X-Fleet]\nSecret=of-%%i\n' >reader@.service; fleetctl submit reader@.service",
+    );
+    for command in ["secret rm of-1", "secret create of-2 /etc/passwd"] {
+        ci.refuses(&format!("{DOCKER} {command}"), "which reader@.service names");
+    }
     let anonymous = team.manager.must("docker volume create");
     team.worker.must("setsid -f busybox nc -l -p 2222 >>log 2>&1");
     team.worker.wait_for("ss -Hltn | grep -c :2222", "1");
     for (flags, field) in [
         ("--secret api-key", "ContainerSpec.Secrets"),
+        ("--secret of-1", "or of a unit"),
         (&format!("--mount src={anonymous},dst=/conf"), "the name of an anonymous volume"),
         ("-p 2222:22", "PublishedPort=2222, on which a program"),
     ] {
