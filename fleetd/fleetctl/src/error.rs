@@ -1,7 +1,7 @@
 //! The errors of commands, with hints on what to do next.
 
 /// The standard library's suffix for `EACCES`. `fleet_client::Error::Unreachable` holds its cause only as text.
-const EACCES_SUFFIX: &str = "(os error 13)";
+pub(crate) const EACCES_SUFFIX: &str = "(os error 13)";
 
 /// Every way in which a command fails.
 #[derive(Debug, thiserror::Error)]

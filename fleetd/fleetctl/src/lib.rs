@@ -93,7 +93,10 @@ fn asking_for_help(mut args: Vec<OsString>) -> Vec<OsString> {
     args
 }
 
-async fn dispatch(cli: Cli) -> Result<u8, CliError> {
+async fn dispatch(mut cli: Cli) -> Result<u8, CliError> {
+    if matches!(cli.action, Action::Secret(_)) {
+        cli.global.request_timeout = cli.global.request_timeout.max(commands::secret::REQUEST_SECONDS);
+    }
     let client = client::from_flags(&cli.global)?;
     let json = cli.global.format == cli::Format::Json;
     match cli.action {
