@@ -172,8 +172,14 @@ pub(super) async fn pull_for_copy(d: &Arc<Daemon>, call: &mut Call<'_>) -> ApiRe
     let d = d.clone();
     progress::stream(call, true, |sink| async move {
         let pulled = d.pull_unnamed(reference, all_tags, auth, platform, sink.clone()).await?;
-        let names = pulled.iter().map(|(name, id)| (name.to_string(), id.to_string()));
-        sink.event(Event::Aux { push: false, value: names.collect() });
+        let mut names = serde_json::Map::new();
+        for (reference, id) in pulled {
+            let repository = format!("{}@", reference.familiar_name());
+            let digests =
+                d.image_store().digests_of(&id).into_iter().filter(|it| it.starts_with(&repository));
+            names.extend(digests.chain([reference.to_string()]).map(|name| (name, id.to_string().into())));
+        }
+        sink.event(Event::Aux { push: false, value: names.into() });
         Ok(())
     })
     .await

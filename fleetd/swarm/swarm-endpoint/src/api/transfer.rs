@@ -58,8 +58,14 @@ async fn supply(managers: &[Arc<Engine>], worker: &Engine, pull: &Request) -> Re
         match pull_on(manager, &request).await {
             Ok(messages) => {
                 let images = messages.iter().find_map(|it| it["aux"].as_object());
-                for (name, id) in images.ok_or_else(|| ApiError::new(500, "a manager's pull broke off"))? {
-                    worker.copy_pulled(manager, name, id.as_str().unwrap_or_default()).await?;
+                let images = images.ok_or_else(|| ApiError::new(500, "a manager's pull broke off"))?;
+                let has_tag = images.keys().any(|name| !name.contains('@'));
+                for (name, id) in images {
+                    let copied = worker.copy_pulled(manager, name, id.as_str().unwrap_or_default()).await;
+                    // An older worker takes no digest, which a pull by tag can do without.
+                    if !(has_tag && name.contains('@')) {
+                        copied?;
+                    }
                 }
                 return Ok(());
             }
@@ -103,8 +109,13 @@ async fn copy_to_workers(request: &Request, outcomes: Answers<Result>) -> Answer
 /// Runs a download on all `engines`, with one line of progress for each machine.
 async fn download(call: Call<'_>, engines: &[Arc<Engine>]) -> Result {
     let request = &call.request;
-    let begun = each(engines, |engine| async move { begin(&engine, request, client::full("")).await }).await;
+    let mut begun =
+        each(engines, |engine| async move { begin(&engine, request, client::full("")).await }).await;
     if begun.iter().all(|(_, messages)| messages.is_err()) {
+        // A worker's error would only say that it has no login.
+        if login::is_in(request) && engines.iter().any(|engine| engine.is_manager()) {
+            begun.retain(|(engine, _)| engine.is_manager());
+        }
         return successes(begun).map(drop);
     }
     let (sender, mut progress) = mpsc::channel(BACKLOG);

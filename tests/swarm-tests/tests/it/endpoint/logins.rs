@@ -23,7 +23,7 @@ fn a_worker_gets_copies_of_private_images() {
              docker inspect -f '{{{{index .RepoDigests 0}}}}' {image}:{tag}; docker rmi {image}:{tag} >&2"
         ))
     };
-    let [pulled, created] = ["pulled", "created"].map(|tag| push(tag, ""));
+    let [pulled, created, tagged] = ["pulled", "created", "tagged"].map(|tag| push(tag, ""));
     push("other", "--platform linux/riscv64");
     let client = Client::new(&manager, &manager);
     client.set("timeout", "60s");
@@ -32,6 +32,9 @@ fn a_worker_gets_copies_of_private_images() {
 
     client.must(&format!("docker pull {pulled}"));
     assert_eq!(field(&pulled, ".Config.Env"), "[TAG=pulled]");
+    client.must(&format!("docker pull {image}:tagged"));
+    assert_eq!(field(&tagged, ".Config.Env"), "[TAG=tagged]");
+    client.refuses(&format!("docker pull {image}:mistyped"), "manifest unknown");
     let run = format!("docker run --rm -e constraint:node==node2 {created} sh -c 'echo $TAG'");
     assert_eq!(client.must(&run), "created");
     client.must(&format!(
