@@ -17,6 +17,7 @@ pub enum Answer {
 /// Asks a question and reads the answer from standard input. Only an answer that begins with `y` confirms.
 pub fn ask(question: &str) -> Result<bool, Failure> {
     eprint!("{question} (y/n): ");
+    crate::interrupt::wait_for_input()?;
     let mut answer = String::new();
     let read = std::io::stderr().flush().and_then(|()| std::io::stdin().lock().read_line(&mut answer));
     read.map_err(|error| Failure::because("could not ask", &error))?;

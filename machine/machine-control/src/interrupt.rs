@@ -1,14 +1,39 @@
 //! Turns Ctrl-C and SIGTERM into cancellation. The first signal asks the command to clean up and exit, and the second
 //! terminates the program immediately.
 
+use std::io::IsTerminal as _;
+use std::os::fd::AsFd as _;
+use std::sync::OnceLock;
 use std::thread;
 
-use machine_core::driver::Cancel;
+use machine_core::driver::{Cancel, DriverError};
+use nix::errno::Errno;
+use nix::poll::{PollFd, PollFlags, poll};
 use tokio::runtime::Builder;
 use tokio::signal::unix::{SignalKind, signal};
 
+/// The cancellation that signals set, once they are watched.
+static WATCHED: OnceLock<Cancel> = OnceLock::new();
+
+/// Waits until the terminal has a line of input. Fails at Ctrl-C, which would not end a read.
+pub(crate) fn wait_for_input() -> Result<(), DriverError> {
+    let stdin = std::io::stdin();
+    let Some(cancel) = WATCHED.get() else { return Ok(()) };
+    if !stdin.is_terminal() {
+        return Ok(());
+    }
+    while matches!(
+        poll(&mut [PollFd::new(stdin.as_fd(), PollFlags::POLLIN)], 100_u8),
+        Ok(0) | Err(Errno::EINTR)
+    ) {
+        cancel.check()?;
+    }
+    cancel.check()
+}
+
 /// Sets `cancel` at the first signal. The thread lives as long as the program.
 pub(crate) fn watch(cancel: &Cancel) {
+    WATCHED.get_or_init(|| cancel.clone());
     let cancel = cancel.clone();
     let spawned = thread::Builder::new().name("signals".into()).spawn(move || {
         let Ok(runtime) = Builder::new_current_thread().enable_io().build() else { return };
