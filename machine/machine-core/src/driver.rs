@@ -145,6 +145,11 @@ pub trait Driver: Send {
         false
     }
 
+    /// Fails if the driver can never stop the machine, so that a command does not drain it in vain.
+    fn check_stop(&self) -> Result<(), DriverError> {
+        Ok(())
+    }
+
     // Optional: a cloud's private network and firewall.
 
     /// Returns the machine's address in the provider's private network, if it has one.

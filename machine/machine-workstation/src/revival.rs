@@ -16,7 +16,8 @@ use machine_control::background::{SIGNALS, hypervisor_pid};
 use machine_control::context::Context;
 use machine_control::engine;
 use machine_control::failure::{Failure, warn};
-use machine_control::machine::{Machine, locked};
+use machine_control::machine::{Machine, READY_LIMIT, locked};
+use machine_control::progress::Silent;
 use machine_core::binds::{is_used, mounted_by};
 use machine_core::directory::SERVER_SOCKET;
 use machine_core::files;
@@ -92,18 +93,27 @@ pub fn run(context: &Context, name: &MachineName) -> Result<ExitCode, Failure> {
     // The watcher blocks these signals, but the companion and the socket's server must end at a logout.
     SigSet::from_iter(SIGNALS).thread_unblock().expect("the mask is valid");
     autostart::session::stay();
-    let (mut machine, lock) = locked(context, name)?;
-    if hypervisor_pid(&machine).is_none() {
-        return Ok(ExitCode::SUCCESS);
-    }
-    warn(ports::ensure(context, &machine));
-    warn(socket::ensure(context, &machine));
-    let has_new_server = directories::revive(context, &mut machine)?;
-    drop(lock);
-    if has_new_server {
-        restart_users_of_shares(&machine)?;
+    let (mut machine, _lock) = locked(context, name)?;
+    if hypervisor_pid(&machine).is_some() {
+        repair(context, &mut machine);
     }
     Ok(ExitCode::SUCCESS)
+}
+
+/// Starts the missing background processes of a running machine, including its watcher. Failures are printed as
+/// warnings. The caller holds the machine's lock.
+pub fn repair(context: &Context, machine: &mut Machine) {
+    warn(socket::ensure(context, machine));
+    if hypervisor_pid(machine).is_none() {
+        return;
+    }
+    warn(ports::ensure(context, machine));
+    // Every call of a local driver replaces a missing watcher.
+    warn(machine.drive(context, &Silent, READY_LIMIT, |_, _| Ok(())));
+    match directories::revive(context, machine) {
+        Ok(true) => warn(restart_users_of_shares(machine)),
+        outcome => warn(outcome.map(drop)),
+    }
 }
 
 /// Restarts the containers whose mounts belong to the dead file server. A container without a restart policy may be a job

@@ -135,6 +135,10 @@ impl Driver for GenericDriver {
     }
 
     fn stop(&mut self, _session: &Session<'_>) -> Result<(), DriverError> {
+        self.check_stop()
+    }
+
+    fn check_stop(&self) -> Result<(), DriverError> {
         Err(self.cannot("stop"))
     }
 

@@ -117,6 +117,10 @@ impl Driver for Host {
         self.driver.stop(session)
     }
 
+    fn check_stop(&self) -> Result<(), DriverError> {
+        self.driver.check_stop()
+    }
+
     fn kill(&mut self, session: &Session<'_>) -> Result<(), DriverError> {
         self.driver.kill(session)
     }

@@ -11,7 +11,7 @@ use machine_cluster::outage::{Absence, Drains};
 use machine_cluster::quorum::take_turns;
 use machine_cluster::{moved, roster, switch};
 use machine_control::context::Context;
-use machine_control::failure::{self, Failure};
+use machine_control::failure::Failure;
 use machine_control::joined::provider;
 use machine_control::machine::{Machine, READY_LIMIT, all_known, locked};
 use machine_control::planner::{Approval, Consent};
@@ -19,7 +19,7 @@ use machine_control::progress::{Printer, Silent};
 use machine_control::tasks::each;
 use machine_control::{address, diagnosis, drivers};
 use machine_types::{MachineName, State};
-use machine_workstation::socket;
+use machine_workstation::revival;
 
 use self::plan::Outage;
 use crate::commands::force::Planned;
@@ -89,7 +89,7 @@ pub(crate) fn start_all(
         if runs(&machine)? {
             // The local socket may be gone, because a machine at a provider keeps running while the workstation
             // restarts.
-            failure::warn(socket::ensure(context, &machine));
+            revival::repair(context, &mut machine);
             if address::has_moved(&machine) {
                 moved::certify(context, &mut machine)?;
                 note_new_url(&machine, url.as_deref());
@@ -188,7 +188,11 @@ pub(crate) fn stop_all(
     may_drain: bool,
 ) -> Result<ExitCode, Failure> {
     let outage = Outage { verb: "stop", absence: Absence::Lasting, may_drain, keeps_memory: false };
-    let (plan, drains) = outage.plan(context, names)?;
+    let refusal = |name: &MachineName| Machine::load(context, name).ok()?.driver.check_stop().err();
+    let (mut plan, drains) = outage.plan(context, names)?;
+    if consent.is_dry_run {
+        names.iter().filter_map(refusal).for_each(|error| plan.obstacle(error.into()));
+    }
     let Some(approval) = plan.approve(consent)? else { return Ok(ExitCode::SUCCESS) };
     let stop = |name: &MachineName| stop_one(context, name, &drains, &approval);
     if drains.is_empty() {
@@ -217,6 +221,7 @@ fn stop_one(context: &Context, name: &MachineName, drains: &Drains, _: &Approval
     if machine.state(STATE_LIMIT)? == State::Stopped {
         return Err(already(name, "stopped"));
     }
+    machine.driver.check_stop()?;
     let printer = Printer::new(name);
     drains.around(context, &mut machine, Absence::Lasting, READY_LIMIT, |machine| {
         printer.step("stopping");

@@ -70,7 +70,9 @@ pub(crate) fn describe(status: &VolumeStatus, terms: Terms, fate: Fate, now: Tim
     };
     let has_waiting_users = terms.has_others && !volume.per_machine && !volume.users.is_empty();
     let outcome = match fate {
-        Fate::Move => format!("moves from {machine} to another machine first"),
+        Fate::Move => {
+            format!("moves from {machine} to another machine first; if none can take it, {machine} stays")
+        }
         Fate::Restore => format!(
             "cannot be read on {machine}, so it is restored from its backup of {} ago; later changes are lost",
             age.unwrap_or_default()
