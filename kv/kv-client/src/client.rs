@@ -4,8 +4,8 @@ use std::{
     error::Error as _,
     future::Future,
     sync::{
-        Arc,
-        atomic::{AtomicBool, AtomicUsize, Ordering},
+        Arc, OnceLock,
+        atomic::{AtomicU64, AtomicUsize, Ordering},
     },
     time::Duration,
 };
@@ -20,7 +20,7 @@ use kv_api::{
     mvccpb::KeyValue,
     prefix_end,
 };
-use tokio::time::Instant;
+use tokio::{sync::watch, time::Instant};
 use tonic::{Code, Response, Status};
 
 use crate::{
@@ -28,19 +28,13 @@ use crate::{
     connect::{self, Channel},
     lag::Interruptions,
     login::{self, Login, STALE_TOKEN},
+    retry::{self, RetryQueue},
 };
 
 const MAX_MESSAGE: usize = 512 << 20;
-
-/// Returns how long to pause after all endpoints have failed `rounds` times. The pause is long enough to give an
-/// overloaded store CPU time to recover, and short enough to find a new leader quickly.
-fn pause_after(rounds: u32) -> Duration {
-    Duration::from_millis(match rounds {
-        0 | 1 => 50,
-        2 => 100,
-        _ => 200,
-    })
-}
+/// How long the first endpoint must have been preferred before watches move to it. An endpoint that comes and goes must
+/// not make them reconnect each time.
+const SETTLED: Duration = Duration::from_secs(20);
 
 /// A handle to a cluster. Clones share their connections.
 #[derive(Clone)]
@@ -51,9 +45,14 @@ pub struct Client {
 struct Inner {
     names: Vec<String>,
     channels: Vec<Channel>,
+    /// Returns how many of the channels are in use. See [`Client::count_endpoints_with`].
+    count: OnceLock<Box<dyn Fn() -> usize + Send + Sync>>,
     current: AtomicUsize,
-    /// Whether the client keeps using the first endpoint. See [`Client::prefer_first`].
-    prefers_first: AtomicBool,
+    /// Since when the client keeps using the first endpoint, if it does. See [`Client::prefer_first`].
+    prefers_first: watch::Sender<Option<Instant>>,
+    retries: RetryQueue,
+    /// The lower bound of the request timeout, in milliseconds. See [`Client::allow_requests`].
+    allowed_ms: AtomicU64,
     interruptions: Interruptions,
     config: Config,
     created_at: tokio::time::Instant,
@@ -66,6 +65,8 @@ pub(crate) enum Kind {
     Local,
     /// A read of the cluster's state. It may be retried if its outcome is unknown.
     Read,
+    /// The renewal of a lease. It is retried like a read, but does not wait for the retries of other calls.
+    Renewal,
     Write,
 }
 
@@ -86,10 +87,24 @@ impl Client {
             channels.push(channel);
         }
         let names = config.endpoints.clone();
-        let (current, prefers_first, interruptions) = Default::default();
-        let created_at = tokio::time::Instant::now();
-        let inner = Inner { names, channels, current, prefers_first, interruptions, config, created_at };
-        Ok(Self { inner: Arc::new(inner) })
+        Ok(Self::of(names, channels, config, Instant::now()))
+    }
+
+    fn of(names: Vec<String>, channels: Vec<Channel>, config: Config, created_at: Instant) -> Self {
+        let (count, current, prefers_first, retries, allowed_ms, interruptions) = Default::default();
+        let inner = Inner {
+            names,
+            channels,
+            count,
+            current,
+            prefers_first,
+            retries,
+            allowed_ms,
+            interruptions,
+            config,
+            created_at,
+        };
+        Self { inner: Arc::new(inner) }
     }
 
     /// Returns the time at which the client was created. Its lease renewals are scheduled relative to this time.
@@ -101,18 +116,20 @@ impl Client {
     #[must_use]
     pub fn pinned(&self, index: usize) -> Self {
         let Inner { names, channels, config, .. } = &*self.inner;
-        let at = index % channels.len();
-        Self {
-            inner: Arc::new(Inner {
-                names: vec![names[at].clone()],
-                channels: vec![channels[at].clone()],
-                current: AtomicUsize::new(0),
-                prefers_first: AtomicBool::new(false),
-                interruptions: Interruptions::default(),
-                config: config.clone(),
-                created_at: self.created_at(),
-            }),
-        }
+        let at = index % self.endpoints_in_use();
+        let config = Config { request_timeout: self.request_timeout(), ..config.clone() };
+        Self::of(vec![names[at].clone()], vec![channels[at].clone()], config, self.created_at())
+    }
+
+    /// Makes the client use only its first `count()` endpoints. This is for a [`crate::Dialer`] that maps the endpoints to a
+    /// changing number of members, so that no member gets two connections. Only the first call has an effect.
+    pub fn count_endpoints_with(&self, count: impl Fn() -> usize + Send + Sync + 'static) {
+        self.inner.count.get_or_init(|| Box::new(count));
+    }
+
+    pub(crate) fn endpoints_in_use(&self) -> usize {
+        let all = self.inner.channels.len();
+        self.inner.count.get().map_or(all, |count| count().clamp(1, all))
     }
 
     /// Returns the endpoints, as given.
@@ -162,7 +179,7 @@ impl Client {
     /// pass the counter to [`Client::move_on_from`].
     pub(crate) fn current(&self) -> (usize, Channel) {
         let turn = self.inner.current.load(Ordering::Relaxed);
-        (turn, self.inner.channels[turn % self.inner.channels.len()].clone())
+        (turn, self.inner.channels[turn % self.endpoints_in_use()].clone())
     }
 
     pub(crate) fn interruptions(&self) -> &Interruptions {
@@ -170,12 +187,23 @@ impl Client {
     }
 
     pub(crate) fn request_timeout(&self) -> Duration {
-        self.inner.config.request_timeout
+        let allowed = Duration::from_millis(self.inner.allowed_ms.load(Ordering::Relaxed));
+        self.inner.config.request_timeout.max(allowed)
+    }
+
+    /// Allows each later request of this client and its clones to take `timeout`, if that is longer than the configured
+    /// request timeout.
+    pub fn allow_requests(&self, timeout: Duration) {
+        self.inner.allowed_ms.store(timeout.as_millis().try_into().unwrap_or(u64::MAX), Ordering::Relaxed);
+    }
+
+    pub(crate) fn retries(&self) -> &RetryQueue {
+        &self.inner.retries
     }
 
     /// Switches to the next endpoint.
     pub(crate) fn move_on(&self) {
-        if !self.inner.prefers_first.load(Ordering::Relaxed) {
+        if self.inner.prefers_first.borrow().is_none() {
             self.inner.current.fetch_add(1, Ordering::Relaxed);
         }
     }
@@ -184,7 +212,7 @@ impl Client {
     /// already switched, this call does nothing. Without that check, three simultaneous failures would cycle through
     /// three endpoints and return to the failed endpoint.
     pub(crate) fn move_on_from(&self, turn: usize) {
-        if !self.inner.prefers_first.load(Ordering::Relaxed) {
+        if self.inner.prefers_first.borrow().is_none() {
             let _ = self.inner.current.compare_exchange(turn, turn + 1, Ordering::Relaxed, Ordering::Relaxed);
         }
     }
@@ -193,10 +221,37 @@ impl Client {
     /// endpoint is unreachable, a call runs out of time, or another endpoint responds first to a retried lease renewal.
     ///
     /// Use this when the first endpoint is the local member. Failing over during an election would be pointless then,
-    /// because the next endpoint may be the leader that has failed.
+    /// because the next endpoint may be the leader that has failed. Watches that were opened at other endpoints
+    /// move to the first endpoint after a while.
     pub fn prefer_first(&self) {
-        self.inner.prefers_first.store(true, Ordering::Relaxed);
+        self.inner.prefers_first.send_if_modified(|since| {
+            let is_new = since.is_none();
+            since.get_or_insert_with(Instant::now);
+            is_new
+        });
         self.inner.current.store(0, Ordering::Relaxed);
+    }
+
+    /// Waits until a stream that was opened at the failover counter value `turn` should move to the preferred endpoint.
+    /// Its own connection would otherwise stay open, and need a ping every two seconds. Cancel safe.
+    pub(crate) async fn until_other_is_preferred(&self, turn: usize) {
+        if turn.is_multiple_of(self.endpoints_in_use()) {
+            return std::future::pending().await;
+        }
+        let mut preference = self.inner.prefers_first.subscribe();
+        loop {
+            let since = *preference.borrow_and_update();
+            // `self` holds the sender, so the channel cannot close.
+            match since {
+                None => drop(preference.changed().await),
+                Some(since) => {
+                    if tokio::time::timeout_at(since + SETTLED, preference.changed()).await.is_err() {
+                        // A caller that failed over just before the preference was set may have moved the counter.
+                        return self.inner.current.store(0, Ordering::Relaxed);
+                    }
+                }
+            }
+        }
     }
 
     /// Switches to the endpoint that the failover counter value `turn` selects. Call this when that endpoint has
@@ -207,7 +262,7 @@ impl Client {
     }
 
     fn prefer_none(&self) {
-        self.inner.prefers_first.store(false, Ordering::Relaxed);
+        self.inner.prefers_first.send_if_modified(|since| since.take().is_some());
     }
 
     /// Sends a call, failing over to other endpoints until the request timeout.
@@ -217,14 +272,20 @@ impl Client {
     {
         let limit = self.request_timeout();
         let end = Instant::now() + limit;
-        let mut failed = 0_u32;
+        let mut failed = 0_usize;
+        let mut own_pauses = retry::PAUSES;
         let mut has_new_token = false;
         loop {
             let left = end.saturating_duration_since(Instant::now());
             let (turn, channel) = self.current();
             let channel = if kind == Kind::Local { channel } else { channel.needing_a_leader() };
             let status = match tokio::time::timeout(left, send(channel)).await {
-                Ok(Ok(response)) => return Ok(response.into_inner()),
+                Ok(Ok(response)) => {
+                    if kind != Kind::Local {
+                        self.retries().succeed();
+                    }
+                    return Ok(response.into_inner());
+                }
                 Ok(Err(status)) => status,
                 Err(_) => {
                     self.prefer_none();
@@ -253,17 +314,25 @@ impl Client {
             }
             self.move_on_from(turn);
             failed += 1;
-            let round = self.inner.channels.len() as u32;
-            let pause =
-                if failed.is_multiple_of(round) { pause_after(failed / round) } else { Duration::ZERO };
-            if Instant::now() + pause >= end {
+            let pause = async {
+                // While the first endpoint is preferred, each attempt goes to that endpoint.
+                let round =
+                    if self.inner.prefers_first.borrow().is_some() { 1 } else { self.endpoints_in_use() };
+                match kind {
+                    _ if !failed.is_multiple_of(round) => {}
+                    Kind::Local | Kind::Renewal => tokio::time::sleep(own_pauses.pause()).await,
+                    Kind::Read | Kind::Write => self.retries().turn().await,
+                }
+            };
+            // The last attempt needs some time too, or its error would be lost behind a timeout.
+            let last_attempt = end - limit.min(Duration::from_secs(1)) / 10;
+            if tokio::time::timeout_at(last_attempt, pause).await.is_err() || Instant::now() >= last_attempt {
                 self.prefer_none();
                 return Err(Error::NoEndpoint {
-                    tried: self.inner.names.join(", "),
+                    tried: self.inner.names[..self.endpoints_in_use()].join(", "),
                     last: with_causes(&status),
                 });
             }
-            tokio::time::sleep(pause).await;
         }
     }
 

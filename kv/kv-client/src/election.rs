@@ -3,6 +3,8 @@
 //! in time. Use [`Ownership::fence`] as a fencing token, or add [`Ownership::still_ours`] to any transaction that
 //! requires ownership.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use kv_api::{
     etcdserverpb::{
@@ -46,13 +48,36 @@ impl Client {
     ) -> Result<Ownership> {
         let ours = self.stand(name, lease.id(), value.into()).await?;
         tokio::select! {
-            waited = self.wait_for_older(name, &ours) => waited?,
+            waited = self.wait_for_older(name, ours.fence) => waited?,
             lost = lease.lost() => return Err(lost),
         }
         // The lease may have run out while we waited.
         match self.get(ours.key.clone()).await? {
             Some(pair) if pair.create_revision == ours.fence => Ok(ours),
             _ => Err(Error::LeaseLost(lease.id())),
+        }
+    }
+
+    /// Waits until we are the leader of the election `name`, like [`Client::campaign`], but has no lease to renew while
+    /// another client leads. It stands for election, with a new lease of `ttl`, only when there is no other contender.
+    ///
+    /// # Errors
+    /// Fails if the cluster does not answer or refuses.
+    pub async fn campaign_when_vacant(
+        &self,
+        name: &str,
+        ttl: Duration,
+        value: impl Into<Bytes>,
+    ) -> Result<(LeaseKeeper, Ownership)> {
+        let value = value.into();
+        loop {
+            self.wait_for_older(name, i64::MAX).await?;
+            let lease = self.lease(ttl).await?;
+            let ours = self.stand(name, lease.id(), value.clone()).await?;
+            if self.leader(name).await?.is_some_and(|pair| pair.key == ours.key) {
+                return Ok((lease, ours));
+            }
+            lease.revoke().await?;
         }
     }
 
@@ -113,16 +138,16 @@ impl Client {
         Ok(Ownership { key, fence })
     }
 
-    /// Waits until no key under `name` is older than our key. Watches only the next older key, so that a resignation
+    /// Waits until no key under `name` is older than the revision `fence`. Watches only the next older key, so that a resignation
     /// wakes only one waiter.
-    async fn wait_for_older(&self, name: &str, ours: &Ownership) -> Result<()> {
+    async fn wait_for_older(&self, name: &str, fence: i64) -> Result<()> {
         let prefix = Bytes::from(format!("{name}/"));
         loop {
             let request = RangeRequest {
                 key: prefix.clone(),
                 range_end: prefix_end(&prefix),
                 limit: 1,
-                max_create_revision: ours.fence - 1,
+                max_create_revision: fence - 1,
                 sort_order: SortOrder::Descend.into(),
                 sort_target: SortTarget::Create.into(),
                 ..Default::default()

@@ -2,6 +2,7 @@
 
 use std::{pin::pin, time::Duration};
 
+use backoff::Backoff;
 use futures_util::{FutureExt as _, StreamExt as _, stream::FuturesUnordered};
 use kv_api::etcdserverpb::{
     LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveRequest, LeaseKeepAliveResponse, LeaseRevokeRequest,
@@ -19,7 +20,7 @@ use crate::{Client, Error, Result, client::Kind, connect::Channel};
 
 /// The minimum timeout of one renewal.
 const LEAST: Duration = Duration::from_millis(500);
-const RETRY_DELAY: Duration = Duration::from_millis(100);
+const RETRIES: Backoff = Backoff::from_millis(100, 200);
 
 impl Client {
     /// Grants a lease with this `ttl`, rounded up to seconds. If `id` is 0, the cluster chooses the ID.
@@ -68,7 +69,7 @@ impl Client {
         let open = |channel| async move {
             Renewals::open(channel, self.current().0, id).await.map(tonic::Response::new)
         };
-        self.call(Kind::Read, open).await
+        self.call(Kind::Renewal, open).await
     }
 
     /// Tries to renew a lease at the other endpoints, and switches to the first endpoint that responds. The attempts
@@ -78,7 +79,7 @@ impl Client {
     /// client waited for each of them to time out, the lease would expire first.
     async fn renew_at_other_members(&self, id: i64, limit: Duration) -> (i64, Renewals) {
         let current = self.current().0;
-        let count = self.endpoints().len();
+        let count = self.endpoints_in_use();
         let spacing = limit / (count as u32 + 1);
         let attempt = |distance: usize| async move {
             tokio::time::sleep(spacing * distance as u32).await;
@@ -118,12 +119,13 @@ impl Client {
     #[must_use]
     pub fn keep_alive(&self, id: i64, ttl: Duration) -> LeaseKeeper {
         let (lost, is_lost) = watch::channel(false);
+        let (renewed, history) = watch::channel(History::new(ttl, Instant::now()));
         let client = self.clone();
         let task = tokio::spawn(async move {
-            renew_until_lost(&client, id, ttl).await;
+            renew_until_lost(&client, id, ttl, &renewed).await;
             let _ = lost.send(true);
         });
-        LeaseKeeper { id, client: self.clone(), is_lost, task }
+        LeaseKeeper { id, client: self.clone(), is_lost, history, task }
     }
 }
 
@@ -152,7 +154,33 @@ pub struct LeaseKeeper {
     id: i64,
     client: Client,
     is_lost: watch::Receiver<bool>,
+    history: watch::Receiver<History>,
     task: JoinHandle<()>,
+}
+
+/// How regularly a lease has been renewed.
+#[derive(Clone, Copy)]
+struct History {
+    /// The longest time between two renewals that is not an interruption.
+    longest_gap: Duration,
+    renewed_at: Instant,
+    steady_since: Instant,
+}
+
+impl History {
+    /// A lease expires only if its holder is cut off for three quarters of the TTL, so a shorter gap counts here.
+    fn new(ttl: Duration, now: Instant) -> Self {
+        Self { longest_gap: ttl * 3 / 5, renewed_at: now, steady_since: now }
+    }
+
+    fn renew(&mut self, now: Instant) {
+        self.steady_since = self.steady_since(now);
+        self.renewed_at = now;
+    }
+
+    fn steady_since(&self, now: Instant) -> Instant {
+        if now - self.renewed_at > self.longest_gap { now } else { self.steady_since }
+    }
 }
 
 impl LeaseKeeper {
@@ -166,6 +194,13 @@ impl LeaseKeeper {
     #[must_use]
     pub fn is_lost(&self) -> bool {
         *self.is_lost.borrow()
+    }
+
+    /// Returns the time since which the lease has been renewed without a long delay. No outage of the store since then
+    /// was long enough to end another lease of the same TTL.
+    #[must_use]
+    pub fn steady_since(&self) -> Instant {
+        self.history.borrow().steady_since(Instant::now())
     }
 
     /// Waits until the lease is lost.
@@ -197,7 +232,7 @@ fn next_renewal(last: Duration, pause: Duration) -> Duration {
     last + pause - Duration::from_nanos(since_multiple as u64)
 }
 
-async fn renew_until_lost(client: &Client, id: i64, ttl: Duration) {
+async fn renew_until_lost(client: &Client, id: i64, ttl: Duration, history: &watch::Sender<History>) {
     let mut renewed_at = Instant::now();
     let mut valid_until = renewed_at + ttl;
     let mut stream = None;
@@ -207,6 +242,7 @@ async fn renew_until_lost(client: &Client, id: i64, ttl: Duration) {
         tokio::time::sleep_until(epoch + next_renewal(renewed_at.duration_since(epoch), pause)).await;
         let renewal = renew_before(client, id, stream.take(), pause.max(LEAST), valid_until).await;
         let Some((sent, (seconds @ 1.., open))) = renewal else { return };
+        history.send_modify(|history| history.renew(Instant::now()));
         stream = Some(open);
         renewed_at = sent;
         valid_until = sent + Duration::from_secs(seconds as u64);
@@ -228,6 +264,7 @@ async fn renew_before(
     let first_sent = Instant::now();
     let mut first = pin!(client.renew(id, stream).fuse());
     let mut sent = first_sent;
+    let mut retries = RETRIES;
     let mut outcome = tokio::time::timeout(limit, &mut first).await;
     loop {
         match outcome {
@@ -241,7 +278,7 @@ async fn renew_before(
         if Instant::now() >= deadline {
             return None;
         }
-        tokio::time::sleep(RETRY_DELAY).await;
+        tokio::time::sleep(retries.pause()).await;
         sent = Instant::now();
         outcome = tokio::select! {
             biased;
@@ -260,5 +297,19 @@ mod tests {
     fn renewals_coincide_and_are_at_most_one_pause_apart() {
         let next = |last| next_renewal(Duration::from_millis(last), Duration::from_millis(1250)).as_millis();
         assert_eq!([0, 400, 1249, 1250, 1251, 4000].map(next), [1250, 1250, 1250, 2500, 2500, 5000]);
+    }
+
+    #[test]
+    fn a_gap_that_could_have_ended_another_lease_is_noticed_while_it_lasts_and_afterwards() {
+        let start = Instant::now();
+        let at = |millis| start + Duration::from_millis(millis);
+        let mut history = History::new(Duration::from_secs(5), start);
+        history.renew(at(1250));
+        history.renew(at(4000));
+        assert_eq!(history.steady_since(at(5000)), start);
+        assert_eq!(history.steady_since(at(7750)), at(7750));
+        history.renew(at(8000));
+        history.renew(at(9000));
+        assert_eq!(history.steady_since(at(10_000)), at(8000));
     }
 }

@@ -17,6 +17,7 @@ mod lag;
 mod lease;
 mod login;
 pub mod resolve;
+mod retry;
 pub mod tls;
 mod txn;
 mod watch;

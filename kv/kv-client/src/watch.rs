@@ -1,8 +1,7 @@
 //! A watch that resumes at the next revision after a broken stream, a server restart or a leader change, without losing
 //! or repeating events. It ends only if its history was compacted, the store was rolled back, or the caller drops it.
 
-use std::time::Duration;
-
+use backoff::Backoff;
 use bytes::Bytes;
 use kv_api::{
     ErrorKind,
@@ -22,6 +21,8 @@ use crate::{
     history::Content,
     login::{self, STALE_TOKEN},
 };
+
+const RETRIES: Backoff = Backoff::from_millis(40, 1280);
 
 /// What to watch.
 #[derive(Debug, Clone, Default)]
@@ -179,7 +180,15 @@ impl Watcher {
                 self.continue_on(stream?);
                 continue;
             };
-            match stream.receive().await {
+            let turn = stream.turn;
+            let received = tokio::select! {
+                biased;
+                received = stream.receive() => received,
+                () = self.client.until_other_is_preferred(turn) => {
+                    Err(Status::unavailable("another member is preferred").into())
+                }
+            };
+            match received {
                 Ok(response) => {
                     if let Some(watched) = self.take(response) {
                         return Ok(watched);
@@ -213,7 +222,8 @@ impl Watcher {
         let client = self.client.clone();
         let interruption = self.client.interruption(error);
         self.reconnecting.spawn(async move {
-            tokio::time::sleep(pause_after(0)).await;
+            let mut retries = RETRIES;
+            tokio::time::sleep(retries.pause()).await;
             position.connect(&client, Some(&interruption)).await
         });
     }
@@ -245,10 +255,6 @@ fn may_need_new_token(error: &Error) -> bool {
     STALE_TOKEN.iter().chain(&[ErrorKind::PermissionDenied]).any(|kind| reason.contains(kind.text()))
 }
 
-fn pause_after(failures: u32) -> Duration {
-    Duration::from_millis(40 << failures.min(5))
-}
-
 impl Position {
     fn see(&mut self, header: ResponseHeader) {
         if self.seen.is_none_or(|seen| seen.revision < header.revision) {
@@ -263,14 +269,17 @@ impl Position {
         interruption: Option<&Interruption>,
     ) -> Result<Stream, WatchError> {
         let limit = client.request_timeout();
-        let mut failures = 0_u32;
+        let mut retries = RETRIES;
         loop {
             let (turn, channel) = client.current();
             // A member that is cut off from the cluster would otherwise stay silent for ever.
             let opened =
                 tokio::time::timeout(limit, self.open_logged_in(channel.needing_a_leader(), turn)).await;
             let error = match opened.unwrap_or(Err(Error::Timeout(limit))) {
-                Ok(stream) => return Ok(stream),
+                Ok(stream) => {
+                    client.retries().succeed();
+                    return Ok(stream);
+                }
                 Err(Error::Watch(ended)) => return Err(ended),
                 Err(error) => error,
             };
@@ -279,8 +288,8 @@ impl Position {
                 interruption.update(&error);
             }
             client.move_on_from(turn);
-            tokio::time::sleep(pause_after(failures)).await;
-            failures = failures.saturating_add(1);
+            // The watch has pauses of its own, because it may go on failing while other calls succeed.
+            tokio::join!(tokio::time::sleep(retries.pause()), client.retries().turn());
         }
     }
 

@@ -3,6 +3,7 @@
 
 mod authority;
 pub mod browser;
+mod handshakes;
 mod pings;
 mod prefixed;
 pub mod query;
@@ -300,7 +301,7 @@ async fn serve_tls<H: Handler>(
     handler: H,
 ) {
     let tls = tokio_rustls::TlsAcceptor::from(acceptor.config());
-    match tokio::time::timeout(HANDSHAKE, tls.accept(stream)).await {
+    match tokio::time::timeout(HANDSHAKE, handshakes::run(tls.accept(stream))).await {
         Ok(Ok(stream)) => {
             let chain = stream.get_ref().1.peer_certificates().map(<[_]>::to_vec);
             let name = chain.as_deref().and_then(|chain| common_name(chain.first()?));

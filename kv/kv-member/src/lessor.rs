@@ -18,6 +18,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use backoff::Backoff;
 use bytes::Bytes;
 use kv_api::{
     ErrorKind,
@@ -27,13 +28,14 @@ use kv_core::LeaseRecord;
 use kv_raft::{Kind, Node, Pace};
 
 use batch::Batcher;
+pub(crate) use batch::is_batch;
 
 /// The interval between checkpoints of a lease's remaining time. Shorter leases get no checkpoints.
 const CHECKPOINT_EVERY: Duration = Duration::from_secs(300);
 
 /// How long a renewal waits for a leader to be found.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(5);
-const RETRY_DELAY: Duration = Duration::from_millis(20);
+const RETRIES: Backoff = Backoff::from_millis(20, 200);
 /// The maximum number of leases revoked together, so that their proposals share log entries.
 const ENDED_AT_ONCE: usize = 1000;
 
@@ -73,6 +75,7 @@ impl Lessor {
     /// Renews a lease. Returns its TTL in seconds, or 0 if it is gone.
     pub(crate) async fn keep_alive(&self, id: i64) -> Result<i64, ErrorKind> {
         let deadline = Instant::now() + LEADER_TIMEOUT;
+        let mut retries = RETRIES;
         loop {
             let answer = if self.node.is_leader() { self.renew(id).await } else { self.forward(id).await };
             match answer {
@@ -80,7 +83,7 @@ impl Lessor {
                 Err(ErrorKind::NoLeader | ErrorKind::NotLeader | ErrorKind::TimeoutDueToLeaderFail)
                     if Instant::now() < deadline =>
                 {
-                    tokio::time::sleep(RETRY_DELAY).await;
+                    tokio::time::sleep(retries.pause()).await;
                 }
                 answer => return answer,
             }

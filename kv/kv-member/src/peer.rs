@@ -241,7 +241,7 @@ impl Transport for Wire {
             let requested = Instant::now();
             let peer = &*self.with_further_urls(to, peer);
             let url = self.url(to, peer)?;
-            let answer = if line::takes(kind) {
+            let answer = if line::takes(kind, &payload) {
                 let parties = Parties { cluster: self.cluster_id, to, from: self.member_id };
                 let requested = self.lines.round_trip(url, parties, kind, &payload);
                 let answer = tokio::time::timeout(limit, requested).await;

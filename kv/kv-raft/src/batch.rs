@@ -25,7 +25,7 @@ use tokio::{
     time::{Instant, sleep},
 };
 
-use crate::{Kind, Node, Proposal, TypeConfig, types::Callback};
+use crate::{Kind, Node, Proposal, TypeConfig, node::RETRIES, types::Callback};
 
 /// The maximum number of entries in flight: one is written while the next collects operations.
 const IN_FLIGHT: usize = 2;
@@ -39,8 +39,6 @@ const MAX_WAITING: usize = 16 << 10;
 const MAX_REPLY_BYTES: usize = 250 << 20;
 /// How often timeouts are checked.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
-/// The delay between attempts to find the leader.
-const RETRY_DELAY: Duration = Duration::from_millis(10);
 
 /// A queued operation and the caller that awaits its reply.
 struct Waiting {
@@ -258,6 +256,7 @@ pub(crate) async fn propose(node: &Node, op: Op) -> Result<Reply, ErrorKind> {
 /// normally.
 pub(crate) async fn propose_via_peer(node: &Node, op: Op) -> Result<Reply, ErrorKind> {
     let deadline = Instant::now() + node.inner.options.request_timeout;
+    let mut retries = RETRIES;
     while node.others_have_room() && Instant::now() < deadline {
         if let Some(leader) = node.leader().filter(|leader| *leader != node.id()) {
             match write_there(node, leader, &batch(node, vec![op.clone()])).await {
@@ -265,7 +264,7 @@ pub(crate) async fn propose_via_peer(node: &Node, op: Op) -> Result<Reply, Error
                 replies => return replies?.pop().ok_or(ErrorKind::TimeoutDueToConnectionLost),
             }
         }
-        sleep(RETRY_DELAY).await;
+        sleep(retries.pause()).await;
         // This member may have freed space meanwhile by purging its log.
         if let Ok(_admitted) = node.admit(&op).await {
             return propose(node, op).await;
@@ -389,6 +388,7 @@ async fn forward(node: Node, number: u64, batch: Batch) {
 
 async fn write(node: &Node, mut batch: Batch) -> Result<Vec<Reply>, ErrorKind> {
     let deadline = Instant::now() + node.inner.options.request_timeout;
+    let mut retries = RETRIES;
     loop {
         match node.leader() {
             Some(leader) if leader == node.inner.id => match write_here(node, &batch).await {
@@ -404,7 +404,7 @@ async fn write(node: &Node, mut batch: Batch) -> Result<Vec<Reply>, ErrorKind> {
         if Instant::now() >= deadline {
             return Err(ErrorKind::Timeout);
         }
-        sleep(RETRY_DELAY).await;
+        sleep(retries.pause()).await;
         batch.time_ms = (node.inner.options.clock)();
     }
 }

@@ -7,19 +7,18 @@
 
 use std::{
     collections::BTreeSet,
-    sync::{Mutex, PoisonError},
+    sync::{Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
 
 use openraft::{Instant as _, async_runtime::watch::WatchReceiver as _};
 use tokio::time::Instant;
 
-use crate::Node;
+use crate::{Node, delays::Delays};
 
 #[derive(Default)]
 pub(crate) struct Contact {
-    /// The time of the last message from the leader.
-    heard: Mutex<Option<Instant>>,
+    delays: Mutex<Delays>,
     lapse: Mutex<Lapse>,
 }
 
@@ -31,24 +30,37 @@ struct Lapse {
 }
 
 impl Contact {
-    /// Records that a message from the leader was accepted.
-    pub(crate) fn heard(&self) {
-        *self.heard.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
-    }
-
-    fn last(&self) -> Option<Instant> {
-        *self.heard.lock().unwrap_or_else(PoisonError::into_inner)
+    fn delays(&self) -> MutexGuard<'_, Delays> {
+        self.delays.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl Node {
+    /// Records that a message from the leader of `term` was accepted.
+    pub(crate) fn heard_leader(&self, term: u64) {
+        self.inner.contact.delays().heard(term, Instant::now(), self.inner.options.election);
+    }
+
+    /// Records that a timer fired `late`.
+    pub(crate) fn woke(&self, late: Duration) {
+        self.inner.contact.delays().woke(late, Instant::now(), self.inner.options.election);
+    }
+
+    /// Returns how much longer than usual this member waits for a silent leader, because members have recently been slow.
+    pub(crate) fn allowance(&self) -> Duration {
+        self.inner.contact.delays().allowance(Instant::now(), self.inner.options.election)
+    }
+
     /// Returns whether this member is in contact with a leader or, if it is the leader, with a quorum.
     #[must_use]
     pub fn has_leader(&self) -> bool {
         let silence = match self.leader() {
             None => None,
             Some(leader) if leader == self.inner.id => self.unconfirmed(),
-            Some(_) => self.inner.contact.last().map(|at| at.elapsed()),
+            Some(_) => {
+                let heard = self.inner.contact.delays().last_heard();
+                heard.map(|at| at.elapsed().saturating_sub(self.allowance()))
+            }
         };
         // A follower stands for election after one to one and a half of its timeouts.
         silence.is_some_and(|silence| silence < self.inner.options.election * 3 / 2)

@@ -59,7 +59,7 @@ impl Node {
             self.inner.acknowledged.add(vote, last);
         }
         if !matches!(answer, AppendEntriesResponse::HigherVote(_)) {
-            self.inner.contact.heard();
+            self.heard_leader(vote.leader_id.term);
             self.inner.space.leader_reported(trailer);
         }
         let mut trailer = self.inner.space.trailer();

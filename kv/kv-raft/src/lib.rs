@@ -4,7 +4,8 @@
 //! leadership. `batch` combines many operations into one log entry and one sync. `read` shares a quorum round between
 //! readers. `log` and `machine` implement openraft's storage on `kv-wal`, `kv-core` and `kv-store`. `reconcile` makes
 //! the voters follow the member list. `succession` replaces a leader whose process has exited, and `one_way` replaces a
-//! leader that cannot be called. `timers` sends heartbeats and starts elections. `space` and `reclaim` handle full
+//! leader that cannot be called. `timers` sends heartbeats and starts elections, which `delays` postpones
+//! while the leader is slow. `space` and `reclaim` handle full
 //! disks. The caller supplies the [`Transport`] and the disk, so simulations can replace both.
 //!
 //! # Which openraft, and issue 2116
@@ -18,6 +19,7 @@
 mod alone;
 mod batch;
 mod contact;
+mod delays;
 mod entry;
 mod flush;
 mod follower;

@@ -10,6 +10,7 @@ use std::{
     time::Duration,
 };
 
+use backoff::Backoff;
 use bytes::Bytes;
 use kv_api::{
     ErrorKind,
@@ -49,6 +50,8 @@ use crate::{
 
 /// How long serializable reads wait for a leader after a start, in election timeouts.
 const RECOVERY: u32 = 3;
+/// The pauses of a request that waits for a leader.
+pub(crate) const RETRIES: Backoff = Backoff::from_millis(10, 100);
 
 /// A member's timeouts and log retention settings.
 #[derive(Debug, Clone)]

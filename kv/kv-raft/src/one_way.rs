@@ -13,7 +13,7 @@ use tokio::{sync::Notify, task::JoinSet, time::sleep};
 
 use crate::{Kind, Node, is_quorum};
 
-/// The maximum number of consecutive probes of the leader, each of which may take one election timeout. Several are
+/// The maximum number of consecutive probes of the leader, each of which may take as long as a silence of the leader. Several are
 /// needed because on a slow link the first probes may only open a connection.
 const PROBES: usize = 3;
 /// The pause after a leadership transfer that may have failed, in election timeouts. Further requests for leadership
@@ -111,8 +111,8 @@ async fn reaches_quorum_without(node: &Node, leader: u64) -> bool {
 /// Probes a member with an empty proposal, which needs neither its disk nor a quorum.
 async fn answers(node: Node, id: u64) -> bool {
     let Some(peer) = node.peer(id) else { return false };
-    match node.inner.transport.call(id, &peer, Kind::Propose, Bytes::new(), node.inner.options.election).await
-    {
+    let limit = node.inner.options.election + node.allowance();
+    match node.inner.transport.call(id, &peer, Kind::Propose, Bytes::new(), limit).await {
         Ok(_) => true,
         Err(error) => error.to_string().parse::<ErrorKind>().is_ok(),
     }

@@ -1,8 +1,6 @@
 //! Linearizable reads. All waiting readers share one round, in which the leader confirms its leadership and reports the
 //! commit index. Each reader then waits until its own member has applied that index.
 
-use std::time::Duration;
-
 use bytes::Bytes;
 use kv_api::ErrorKind;
 use openraft::{
@@ -14,7 +12,7 @@ use tokio::{
     time::{Instant, sleep},
 };
 
-use crate::{Kind, Node};
+use crate::{Kind, Node, node::RETRIES};
 
 type Reader = oneshot::Sender<Result<u64, ErrorKind>>;
 
@@ -34,6 +32,7 @@ pub(crate) async fn run(node: Node, mut readers: mpsc::Receiver<Reader>) {
 
 async fn round(node: &Node) -> Result<u64, ErrorKind> {
     let deadline = Instant::now() + node.inner.options.request_timeout;
+    let mut retries = RETRIES;
     loop {
         let left = deadline.saturating_duration_since(Instant::now());
         let attempt = async {
@@ -45,7 +44,7 @@ async fn round(node: &Node) -> Result<u64, ErrorKind> {
         };
         match tokio::time::timeout(left, attempt).await {
             Ok(Some(index)) => return Ok(index),
-            Ok(None) => sleep(Duration::from_millis(10)).await,
+            Ok(None) => sleep(retries.pause()).await,
             Err(_) => return Err(ErrorKind::Timeout),
         }
         if Instant::now() >= deadline {

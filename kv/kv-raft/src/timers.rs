@@ -29,6 +29,7 @@ pub(crate) async fn run(node: Node) {
     let Ok(mut election) = ElectionTimer::start(&node).await else { return };
     loop {
         let leads = metrics.borrow_watched().state.is_leader();
+        let deadline = election.deadline();
         let is_running = tokio::select! {
             biased;
             changed = metrics.changed() => changed.is_ok() && election.refresh().await.is_ok(),
@@ -36,7 +37,7 @@ pub(crate) async fn run(node: Node) {
                 node.count_lapse(Instant::now());
                 node.inner.raft.trigger().heartbeat().await.is_ok()
             }
-            () = sleep_until(election.due), if !leads => election.expire().await.is_ok(),
+            () = sleep_until(deadline), if !leads => election.expire(deadline.elapsed()).await.is_ok(),
         };
         if !is_running {
             return;
@@ -51,7 +52,7 @@ struct ElectionTimer<'n> {
     /// The election timeout, chosen at random for each vote.
     timeout: Duration,
     due: Instant,
-    /// Whether the timer fired late and was therefore restarted once.
+    /// Whether the timer fired late and was therefore restarted once during the present silence.
     is_extended: bool,
 }
 
@@ -80,6 +81,7 @@ impl<'n> ElectionTimer<'n> {
         if vote != self.vote {
             self.restart(vote);
         } else if let Some(heard) = heard.filter(|at| vote.committed && *at > self.started) {
+            self.is_extended &= heard + self.timeout <= self.due;
             self.due = self.due.max(heard + self.timeout);
         }
         Ok(())
@@ -98,17 +100,22 @@ impl<'n> ElectionTimer<'n> {
         self.due = Instant::now() + self.timeout;
     }
 
-    /// Starts an election, unless the election has been postponed.
-    async fn expire(&mut self) -> Result<(), Fatal<TypeConfig>> {
+    fn deadline(&self) -> Instant {
+        self.due + self.node.allowance()
+    }
+
+    /// Starts an election, unless the election has been postponed. The timer fired `late`.
+    async fn expire(&mut self, late: Duration) -> Result<(), Fatal<TypeConfig>> {
         let options = &self.node.inner.options;
+        self.node.woke(late);
+        self.refresh().await?;
         // If this process was not running, heartbeats may be waiting, or the leader was paused with it.
-        self.is_extended = !self.is_extended && self.due.elapsed() > options.heartbeat;
+        self.is_extended = !self.is_extended && late > options.heartbeat;
         if self.is_extended {
-            self.due = Instant::now() + options.election / 2;
+            self.due = self.due.max(Instant::now() + options.election / 2);
             return Ok(());
         }
-        self.refresh().await?;
-        if self.due > Instant::now() {
+        if self.deadline() > Instant::now() {
             return Ok(());
         }
         self.due = Instant::now() + draw(self.node, RETRY);

@@ -28,6 +28,7 @@ const FOR_LEARNERS: [&str; 3] =
 const MAX_ELECTIONS: u32 = 3;
 /// The number of election timeouts after startup during which a login waits for a leader.
 const FIRST_ELECTIONS: u32 = 10;
+const IDLE_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Signals when the member has been without a leader for too long.
 pub(crate) struct Leaderless {
@@ -120,15 +121,21 @@ pub(crate) async fn watch_leader(core: Arc<Core>) {
     let mut pace = kv_raft::Pace::new(&core.node);
     let mut without = 0;
     let mut is_reported = false;
+    let mut checked = (0, Instant::now());
     loop {
         pace.next_turn(core.config.election.max(Duration::from_millis(10)), core.node.leads_alone()).await;
-        let problem = core.sync_problem();
-        if let Some(problem) = &problem
-            && !is_reported
-        {
-            tracing::error!("{problem}");
+        // The check reads two directories, so an idle member makes it less often.
+        let last_index = core.node.status().last_index;
+        if last_index != checked.0 || checked.1.elapsed() >= IDLE_CHECK_INTERVAL || core.node.leads_alone() {
+            checked = (last_index, Instant::now());
+            let problem = core.sync_problem();
+            if let Some(problem) = &problem
+                && !is_reported
+            {
+                tracing::error!("{problem}");
+            }
+            is_reported = problem.is_some();
         }
-        is_reported = problem.is_some();
         without = if follows_leader(&core) { 0 } else { without + 1 };
         if without >= MAX_ELECTIONS {
             core.leaderless.times.send_modify(|times| *times += 1);

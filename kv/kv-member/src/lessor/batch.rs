@@ -60,6 +60,10 @@ impl Batcher {
     }
 }
 
+pub(crate) fn is_batch(request: &[u8]) -> bool {
+    request.len() % 8 == 1
+}
+
 /// Returns the lease IDs in a request, or `None` if the request is not a batch.
 pub(super) fn ids(request: &[u8]) -> Option<Vec<i64>> {
     request.strip_prefix(&[MARK])?.chunks(8).map(number).collect()

@@ -8,7 +8,8 @@
 //! outcome   0: success, 1: the request was rejected, 2: the request failed and the server closes the line
 //! ```
 //! Lines are opened on demand on the peer port, and are reused. A line is closed after any error, because its next
-//! response would be unpredictable.
+//! response would be unpredictable. A line whose caller has stopped waiting is reused once its response has arrived:
+//! the other member may be short of CPU time, and a TLS handshake after each timeout would make that worse.
 //!
 //! Rare calls and snapshots use gRPC on the same port.
 
@@ -41,6 +42,9 @@ const IDLE: Duration = Duration::from_secs(30);
 /// closes a line that the caller is about to use.
 pub(super) const SILENCE: Duration = Duration::from_secs(90);
 
+/// How long a line waits for a response after its caller has stopped waiting.
+const LATE: Duration = Duration::from_secs(10);
+
 /// The size of a frame's header: a 32-bit length and a one-byte tag.
 const HEADER_BYTES: usize = 5;
 
@@ -49,11 +53,12 @@ const REFUSED: u8 = 1;
 const CLOSED: u8 = 2;
 
 /// Returns whether this kind of call is sent over lines instead of gRPC. Lines suit frequent calls with little
-/// concurrency.
-pub(super) fn takes(kind: Kind) -> bool {
+/// concurrency. A member sends only one batch of lease renewals at a time.
+pub(super) fn takes(kind: Kind, payload: &[u8]) -> bool {
     match kind {
         Kind::Append | Kind::Vote | Kind::PreVote | Kind::ReadIndex | Kind::Propose => true,
-        Kind::Transfer | Kind::KeepAlive | Kind::TimeToLive | Kind::Membership => false,
+        Kind::KeepAlive => crate::lessor::is_batch(payload),
+        Kind::Transfer | Kind::TimeToLive | Kind::Membership => false,
     }
 }
 
@@ -110,7 +115,9 @@ impl Lines {
                 io::Error::new(kind, format!("no line to {url}: {error}"))
             })?,
         };
-        let (outcome, answer) = line.round_trip(kind, payload).await?;
+        write(&mut line.wire, kind as u8, payload).await?;
+        let (line, outcome, answer) =
+            Awaiting { lines: self, url, to: parties.to, line: Some(line) }.response().await?;
         match outcome {
             GOOD => self.keep(url, parties.to, line),
             REFUSED => {
@@ -169,6 +176,37 @@ impl Lines {
     }
 }
 
+/// A line whose request has been sent. If this is dropped early, a task discards the response and keeps the line.
+struct Awaiting<'a> {
+    lines: &'a Lines,
+    url: &'a str,
+    to: u64,
+    line: Option<Line>,
+}
+
+impl Awaiting<'_> {
+    async fn response(mut self) -> io::Result<(Line, u8, Bytes)> {
+        let response = self.line.as_mut().expect("it is taken only below").response().await;
+        let line = self.line.take().expect("it is taken only here");
+        response.map(|(outcome, answer)| (line, outcome, answer))
+    }
+}
+
+impl Drop for Awaiting<'_> {
+    fn drop(&mut self) {
+        let Some(mut line) = self.line.take() else { return };
+        let Ok(runtime) = tokio::runtime::Handle::try_current() else { return };
+        let lines = self.lines.clone();
+        let url = self.url.to_owned();
+        let to = self.to;
+        runtime.spawn(async move {
+            if let Ok(Ok((GOOD | REFUSED, _))) = tokio::time::timeout(LATE, line.response()).await {
+                lines.keep(&url, to, line);
+            }
+        });
+    }
+}
+
 async fn greet(url: &str, config: &kv_client::Config, parties: Parties) -> io::Result<Line> {
     let mut wire = kv_client::connect::stream_to_member(url, config).await.map_err(io::Error::other)??;
     let mut greeting = BytesMut::from(&GREETING[..]);
@@ -186,8 +224,7 @@ impl Line {
         self.wire.read_buf(&mut self.read).now_or_never().is_none()
     }
 
-    async fn round_trip(&mut self, kind: Kind, payload: &[u8]) -> io::Result<(u8, Bytes)> {
-        write(&mut self.wire, kind as u8, payload).await?;
+    async fn response(&mut self) -> io::Result<(u8, Bytes)> {
         match read(&mut self.wire, &mut self.read, None).await? {
             Some(answer) => Ok(answer),
             None => Err(io::ErrorKind::UnexpectedEof.into()),
@@ -218,6 +255,7 @@ async fn fill(
 }
 
 /// Reads the next frame, or `None` if the peer has closed the line. `timeout` applies only once a frame has started.
+/// Cancel safe.
 async fn read(
     wire: &mut (impl AsyncRead + Unpin),
     buffer: &mut BytesMut,
@@ -229,17 +267,19 @@ async fn read(
             return if buffer.is_empty() { Ok(None) } else { Err(io::ErrorKind::UnexpectedEof.into()) };
         }
     }
-    let length = buffer.get_u32() as usize;
-    let mark = buffer.get_u8();
+    let mut header = &buffer[..HEADER_BYTES];
+    let length = header.get_u32() as usize;
+    let mark = header.get_u8();
     if length > MAX_MESSAGE {
         return Err(io::Error::new(io::ErrorKind::InvalidData, format!("a frame of {length} bytes")));
     }
-    buffer.reserve(length.saturating_sub(buffer.len()));
-    while buffer.len() < length {
+    buffer.reserve((HEADER_BYTES + length).saturating_sub(buffer.len()));
+    while buffer.len() < HEADER_BYTES + length {
         if fill(wire, buffer, timeout).await? == 0 {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
     }
+    buffer.advance(HEADER_BYTES);
     Ok(Some((mark, buffer.split_to(length).freeze())))
 }
 
@@ -315,6 +355,30 @@ mod tests {
         assert!(line.is_open());
         drop(far);
         assert!(!line.is_open());
+    }
+
+    #[tokio::test]
+    async fn a_line_whose_response_came_late_serves_the_next_call() {
+        let (near, mut far) = tokio::io::duplex(64);
+        // No line can be opened to this URL.
+        let url = "unix:///nonexistent";
+        let lines = Lines::new(kv_client::Config::new([url]));
+        lines.keep(url, 2, Line { wire: Box::new(near), read: BytesMut::new(), used: Instant::now() });
+        let call = || lines.round_trip(url, Parties { cluster: 1, to: 2, from: 3 }, Kind::Append, b"");
+        let half_answered = async {
+            tokio::task::yield_now().await;
+            far.write_all(&[0, 0, 0, 4, GOOD, b'l', b'a']).await.expect("room");
+        };
+        assert!(
+            tokio::join!(tokio::time::timeout(Duration::from_millis(20), call()), half_answered).0.is_err()
+        );
+        far.write_all(b"te").await.expect("room");
+        tokio::task::yield_now().await;
+        let answered = async {
+            tokio::task::yield_now().await;
+            write(&mut far, GOOD, b"next").await.expect("room");
+        };
+        assert_eq!(tokio::join!(call(), answered).0.expect("the line is reused"), Ok("next".into()));
     }
 
     #[tokio::test]
