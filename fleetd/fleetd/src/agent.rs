@@ -11,6 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
+use backoff::Backoff;
 use fleet_agent::{Dependents, Ledger, Loaded, ManagerError, Task, UnitManager, UnitStatus, plan};
 use fleet_core::{Cluster, Machine, UnitSpec, runs_global};
 use fleet_registry::{
@@ -28,14 +29,15 @@ use crate::member::LeaseView;
 use crate::metrics::Metrics;
 use crate::neighbours::Neighbours;
 
-const PAUSE: Duration = Duration::from_millis(500);
+const RETRIES: Backoff = Backoff::from_millis(500, 1500);
 /// The window in which state changes are collected, so that they are published together.
 const DEBOUNCE: Duration = Duration::from_millis(50);
 /// The maximum age of the assignments on which a start may rely.
 const FRESH: Duration = Duration::from_secs(1);
 /// How often to check whether a unit's previous machine has released it.
 const LET_GO: Duration = Duration::from_millis(300);
-/// The interval at which the agent does a full resync, even if it has not been notified of a change.
+/// The interval at which the agent does a full resync, even if it has not been notified of a change. An agent
+/// without units does none.
 const RESYNC_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The agent of one machine.
@@ -74,14 +76,18 @@ impl<M: UnitManager> Agent<M> {
     /// Runs until it is cancelled.
     pub async fn run(mut self) {
         let mut interruption = None;
+        let mut retries = RETRIES;
         loop {
             if let Err(error) = self.session(&mut interruption).await {
+                if interruption.is_none() {
+                    retries.reset();
+                }
                 let error = &error as &dyn std::error::Error;
                 self.note(&mut interruption, error);
                 tracing::warn!(machine = %self.machine, error, "agent lost its connection to the store; units keep running");
             }
             self.stop_if_removed().await;
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(retries.pause()).await;
         }
     }
 
@@ -89,10 +95,11 @@ impl<M: UnitManager> Agent<M> {
     /// format. The wait therefore also checks whether this machine was removed, and stops its units if so.
     pub(crate) async fn run_checked(mut self, format: crate::format::FormatGate) {
         let mut interruption = None;
+        let mut retries = RETRIES;
         while let Err(error) = format.check().await {
             self.note(&mut interruption, &error);
             self.stop_if_removed().await;
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(retries.pause()).await;
         }
         drop(interruption);
         format.guard(self.run()).await;
@@ -162,6 +169,9 @@ impl<M: UnitManager> Agent<M> {
             }
             self.publish(&mut session, convergence.refused).await?;
             let look_again = Instant::now() + if convergence.waits { LET_GO } else { RESYNC_INTERVAL };
+            let is_idle = self.ledger.units().is_empty()
+                && session.published.is_empty()
+                && self.assigned(&session.desired).is_empty();
             let [schedule, globals, settings] = &mut session.watches;
             let changes = tokio::select! {
                 changes = schedule.next() => changes?.changes,
@@ -177,7 +187,7 @@ impl<M: UnitManager> Agent<M> {
                 }
                 _ = self.lease.changed() => Vec::new(),
                 _ = self.record.changed() => Vec::new(),
-                () = tokio::time::sleep_until(look_again) => Vec::new(),
+                () = tokio::time::sleep_until(look_again), if !is_idle => Vec::new(),
             };
             changes.into_iter().for_each(|change| learn(&mut session.desired, change));
         }

@@ -97,13 +97,14 @@ async fn serve_session(
     if config.public_ip.is_empty() {
         session.tasks.spawn(follow_address(session.record.clone(), cli.clone()));
     }
+    let mut newer_format = Box::pin(reloaded.api.format.until_newer());
     let ended = loop {
         let request = tokio::select! {
             ended = until_ended(cli, &reloaded, signals, &mut renewed, &mut credentials) => break ended,
             Some(()) = role_changed.recv() => break Ended::MembershipChanged,
             () = restore::until_due(&config) => break Ended::MembershipChanged,
             () = moves::until_moved(&config) => break Ended::MembershipChanged,
-            newer = reloaded.api.format.until_newer() => bail!(newer),
+            newer = &mut newer_format => bail!(newer),
             request = engine.next() => request,
         };
         if engine.answer(request, &config, Some(&mut session)).await {
@@ -143,7 +144,7 @@ async fn start_session(
     let api = session.api.clone();
     let restored = restore::finish(config.clone());
     if let Some((follower, node)) = follower.zip(session.node.clone()) {
-        let search = store_tls(config)?.map(|tls| follower.find_stores(&node, tls));
+        let search = store_tls(config)?.map(|tls| follower.find_stores(&node, tls, session.lease.clone()));
         let removal = follower.notice_removal(&node, session.lease.clone());
         session.tasks.spawn(async move {
             // During a restore, both could reach members of the replaced store.
@@ -182,7 +183,7 @@ async fn start_session(
 /// the new address, unless the configuration now sets `public_ip`.
 async fn follow_address(published: watch::Sender<MachineRecord>, cli: Cli) {
     loop {
-        tokio::time::sleep(ADDRESS_INTERVAL).await;
+        crate::tick::next(ADDRESS_INTERVAL).await;
         let is_gone = !published.borrow().public_ip.parse().is_ok_and(health::is_local);
         if is_gone
             && let Some(address) = own_address()

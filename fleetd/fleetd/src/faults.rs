@@ -11,7 +11,7 @@ use std::time::Duration;
 use fleet_agent::{ManagerError, UnitManager as _};
 use fleet_api::health::Problem;
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
 use crate::units::Units;
 
@@ -63,7 +63,7 @@ pub(crate) async fn watch(faults: watch::Sender<Faults>, directories: Vec<PathBu
             }
             faults.send_replace(found);
         }
-        sleep(if gone_since.is_some() { RETRY_INTERVAL } else { INTERVAL }).await;
+        crate::tick::next(if gone_since.is_some() { RETRY_INTERVAL } else { INTERVAL }).await;
     }
 }
 

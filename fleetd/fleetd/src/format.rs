@@ -1,14 +1,12 @@
 //! Blocks writes to the store until this release is known to support the store's format.
 
 use std::sync::Arc;
-use std::time::Duration;
 
+use backoff::Backoff;
 use fleet_registry::{FormatError, Registry};
 use tokio::sync::watch;
 
-const RETRY_DELAY: Duration = Duration::from_millis(200);
-/// How often the format is checked again, since other machines may be upgraded at any time.
-const CHECK_INTERVAL: Duration = Duration::from_secs(10);
+const RETRIES: Backoff = Backoff::from_millis(200, 1000);
 
 /// Remembers the outcome of the last check. Clones share it.
 #[derive(Clone)]
@@ -42,22 +40,33 @@ impl FormatGate {
         }
     }
 
-    /// Checks the store's format repeatedly, and returns once it is newer than this release supports.
+    /// Follows the store's format, since other machines may be upgraded at any time. Returns once the format is newer
+    /// than this release supports.
     pub(crate) async fn until_newer(&self) -> FormatError {
+        let mut retries = RETRIES;
         loop {
-            match self.registry.check_format().await {
-                Ok(()) => {
-                    self.open.send_replace(true);
-                    tokio::time::sleep(CHECK_INTERVAL).await;
-                }
+            match self.follow().await {
+                Ok(()) => retries.reset(),
                 Err(FormatError::Unknown(error)) => {
                     tracing::warn!(error = &error as &dyn std::error::Error, "waiting for the store");
-                    tokio::time::sleep(RETRY_DELAY).await;
                 }
                 Err(newer) => {
                     self.open.send_replace(false);
                     return newer;
                 }
+            }
+            tokio::time::sleep(retries.pause()).await;
+        }
+    }
+
+    /// Checks the format now and after each change, until the watch ends.
+    async fn follow(&self) -> Result<(), FormatError> {
+        self.check().await?;
+        let mut changes = self.registry.watch_format().await?;
+        loop {
+            self.registry.check_format().await?;
+            if changes.next().await.is_err() {
+                return Ok(());
             }
         }
     }

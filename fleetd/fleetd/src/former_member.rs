@@ -11,8 +11,10 @@ use std::time::{Duration, Instant};
 use access_core::users::Users;
 use access_core::wire::Standing;
 use anyhow::{Result, ensure};
+use backoff::Backoff;
 use http::StatusCode;
 use http_body_util::BodyExt as _;
+use kv_client::WatchOptions;
 use serde_json::Value;
 use swarm_node::hosted::{services, stores};
 use swarm_node::joining;
@@ -23,7 +25,10 @@ use crate::api::Api;
 use crate::api::peer::PeerRequest;
 use crate::member::LeaseView;
 
-const QUERY_INTERVAL: Duration = Duration::from_secs(5);
+/// The pauses between the queries of one outage. Each query costs a TLS handshake with every missing manager.
+const QUERY_PAUSES: Backoff = Backoff::from_millis(5000, 40_000);
+/// A wait of this length for a reason to query shows that the previous outage is over.
+const QUIET: Duration = Duration::from_secs(10);
 const QUERY_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long a machine that ran during its removal keeps the users' keys. The workstation that removes it still has to
 /// log in, and removes them itself.
@@ -38,11 +43,19 @@ pub(crate) async fn notice(
 ) {
     let mut has_stopped_store = false;
     let mut last_seen_as_member = None;
+    let mut pauses = QUERY_PAUSES;
     loop {
         let has_lease = lease.borrow().is_some();
         // A worker has no store of its own, so its lease proves that it is a member.
-        if !services::has_store() {
-            drop(lease.wait_for(Option::is_none).await);
+        let has_store = services::has_store();
+        let addresses = managers.clone();
+        let waiting_since = Instant::now();
+        tokio::select! {
+            () = async { drop(lease.wait_for(Option::is_none).await) } => {}
+            () = until_one_is_missing(&api, addresses), if has_store => {}
+        }
+        if waiting_since.elapsed() > QUIET {
+            pauses.reset();
         }
         if has_lease {
             last_seen_as_member = Some(Instant::now());
@@ -54,6 +67,8 @@ pub(crate) async fn notice(
             let mut users = Users::default();
             users.removed = standing.removed_users;
             api.access.learn(users);
+            // The cluster has answered, and a removed user's key should go soon.
+            pauses.reset();
             let is_outside = stores::own_member().is_some_and(|own| !standing.store_members.contains(&own));
             if is_outside && !has_stopped_store {
                 tracing::warn!("the cluster has gone on without this manager: its member of the store stops");
@@ -68,8 +83,37 @@ pub(crate) async fn notice(
                 tracing::warn!(error = %format!("{error:#}"), "the cluster's administrators can still log in");
             }
         }
-        tokio::time::sleep(QUERY_INTERVAL).await;
+        tokio::time::sleep(pauses.pause()).await;
     }
+}
+
+/// Waits until one of the `managers` is not registered in this machine's store, or the store does not answer.
+async fn until_one_is_missing(api: &Api, mut managers: watch::Receiver<Vec<SocketAddr>>) {
+    let machines = WatchOptions::prefix(api.registry.keys().machines());
+    let Ok((_, mut changes)) = api.registry.client().read_and_watch(machines).await else { return };
+    loop {
+        let addresses = managers.borrow_and_update().clone();
+        if !missing(api, addresses).await.is_empty() {
+            return;
+        }
+        tokio::select! {
+            change = changes.next() => if change.is_err() { return },
+            Ok(()) = managers.changed() => {}
+        }
+        // Further changes share the next read.
+        while let Ok(Ok(_)) = timeout(Duration::ZERO, changes.next()).await {}
+    }
+}
+
+/// Returns those of `managers` that are not registered in this machine's store, or all if the store does not answer.
+async fn missing(api: &Api, mut managers: Vec<SocketAddr>) -> Vec<SocketAddr> {
+    if !managers.is_empty()
+        && let Ok(Ok(present)) = timeout(QUERY_TIMEOUT, api.registry.snapshot_of_machines()).await
+    {
+        managers
+            .retain(|it| present.machines.values().all(|machine| machine.public_ip != it.ip().to_string()));
+    }
+    managers
 }
 
 /// Returns whether the workstations' list of machines has the machine `id` neither as a member nor as a former one.
@@ -80,15 +124,8 @@ pub(crate) fn is_unlisted(list: &[u8], id: &str) -> bool {
 }
 
 /// Asks the managers that are not registered in this machine's store. Returns an answer that says it was removed.
-async fn removal(api: &Api, mut managers: Vec<SocketAddr>) -> Option<Standing> {
-    if managers.is_empty() {
-        return None;
-    }
-    if let Ok(Ok(present)) = timeout(QUERY_TIMEOUT, api.registry.snapshot_of_machines()).await {
-        managers
-            .retain(|it| present.machines.values().all(|machine| machine.public_ip != it.ip().to_string()));
-    }
-    for manager in managers {
+async fn removal(api: &Api, managers: Vec<SocketAddr>) -> Option<Standing> {
+    for manager in missing(api, managers).await {
         match timeout(QUERY_TIMEOUT, query(api, manager)).await {
             Ok(Ok(standing)) if standing.is_removed => return Some(standing),
             Ok(Err(error)) => tracing::debug!(%manager, %error, "no answer on this machine's membership"),

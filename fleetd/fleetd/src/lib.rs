@@ -36,6 +36,7 @@ mod session;
 mod sign_off;
 mod signer;
 mod swarm;
+mod tick;
 mod units;
 mod upgrade;
 mod view;

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use backoff::Backoff;
 use fleet_registry::{MachineRecord, Registry, RegistryError};
 use kv_client::LeaseKeeper;
 use tokio::sync::watch;
@@ -10,7 +11,7 @@ use tokio::sync::watch;
 /// The current lease, or `None` while the store does not answer.
 pub type LeaseView = watch::Receiver<Option<Arc<LeaseKeeper>>>;
 
-const PAUSE: Duration = Duration::from_millis(500);
+const RETRIES: Backoff = Backoff::from_millis(500, 1500);
 /// How often a removed machine checks whether it was readmitted.
 const REMOVED_PAUSE: Duration = Duration::from_secs(10);
 /// How often to check whether a conflicting registration of this machine's id has expired. Such a registration usually
@@ -25,51 +26,55 @@ pub async fn keep(
     ttl: Duration,
     lease_out: watch::Sender<Option<Arc<LeaseKeeper>>>,
 ) {
+    let mut retries = RETRIES;
     loop {
         let lease = match registry.machine_lease(ttl).await {
             Ok(lease) => Arc::new(lease),
             Err(error) => {
                 tracing::warn!(machine = %id, error = &error as &dyn std::error::Error, "machine could not register");
-                tokio::time::sleep(PAUSE).await;
+                lease_out.send_if_modified(|known| known.take_if(|it| it.is_lost()).is_some());
+                tokio::time::sleep(retries.pause()).await;
                 continue;
             }
         };
         let pause = hold(&registry, &id, &mut record, &lease, &lease_out).await;
-        lease_out.send_replace(None);
-        tokio::time::sleep(pause).await;
+        if lease_out.send_if_modified(|known| known.take().is_some()) {
+            retries.reset();
+        }
+        tokio::time::sleep(pause.unwrap_or_else(|| retries.pause())).await;
     }
 }
 
 /// Keeps the record registered under one lease. When the registration ends, returns how long to wait before the next
-/// attempt.
+/// attempt, unless the usual backoff applies.
 async fn hold(
     registry: &Registry,
     id: &str,
     record: &mut watch::Receiver<MachineRecord>,
     lease: &Arc<LeaseKeeper>,
     lease_out: &watch::Sender<Option<Arc<LeaseKeeper>>>,
-) -> Duration {
+) -> Option<Duration> {
     loop {
         let resumed = registry.client().resumed();
         let current = record.borrow_and_update().clone();
         if let Err(error) = registry.register_machine(id, &current, lease).await {
             tracing::warn!(machine = %id, error = &error as &dyn std::error::Error, "machine could not register");
             return match error {
-                RegistryError::Removed => REMOVED_PAUSE,
-                RegistryError::Twin | RegistryError::Restarted => TWIN_PAUSE,
-                _ => PAUSE,
+                RegistryError::Removed => Some(REMOVED_PAUSE),
+                RegistryError::Twin | RegistryError::Restarted => Some(TWIN_PAUSE),
+                _ => None,
             };
         }
-        if lease_out.borrow().is_none() {
+        if lease_out.borrow().as_ref().is_none_or(|known| known.id() != lease.id()) {
             tracing::info!(machine = %id, lease = lease.id(), "machine registered");
             lease_out.send_replace(Some(Arc::clone(lease)));
         }
         tokio::select! {
             error = lease.lost() => {
                 tracing::warn!(machine = %id, %error, "machine lost its lease; its units keep running");
-                return PAUSE;
+                return None;
             }
-            changed = record.changed() => if changed.is_err() { return PAUSE },
+            changed = record.changed() => if changed.is_err() { return None },
             () = until_reverted(registry, id, &current, lease, resumed) => {}
         }
     }
@@ -84,12 +89,13 @@ async fn until_reverted(
     lease: &LeaseKeeper,
     mut resumed: watch::Receiver<()>,
 ) {
+    let mut retries = RETRIES;
     while resumed.changed().await.is_ok() {
         match registry.is_registered(id, record, lease).await {
             Ok(true) => {}
             Ok(false) => return,
             Err(_) => {
-                tokio::time::sleep(PAUSE).await;
+                tokio::time::sleep(retries.pause()).await;
                 resumed.mark_changed();
             }
         }

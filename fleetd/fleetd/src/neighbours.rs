@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use backoff::Backoff;
 use http::StatusCode;
 use http_body_util::BodyExt as _;
 use tokio::time::Instant;
@@ -12,14 +13,17 @@ use crate::api::{Api, is_removal_notice};
 use crate::config::Config;
 
 const LIMIT: Duration = Duration::from_secs(3);
-/// The minimum time between two queries.
-const QUERY_INTERVAL: Duration = Duration::from_secs(10);
+/// The pauses between the queries of one outage. Each query costs a TLS handshake with every neighbour.
+const PAUSES: Backoff = Backoff::from_millis(10_000, 40_000);
+/// A query that comes this much later than it was allowed belongs to another outage.
+const QUIET: Duration = Duration::from_secs(30);
 
 /// The fleetd daemons on the machines that host the store.
 pub struct Neighbours {
     api: Api,
     addresses: Vec<String>,
-    asked: Option<Instant>,
+    pauses: Backoff,
+    next_query: Instant,
 }
 
 impl Neighbours {
@@ -32,16 +36,24 @@ impl Neighbours {
             (!["127.0.0.1", "localhost", "[::1]"].contains(&host)).then(|| format!("{host}:{port}"))
         };
         let addresses: Vec<String> = config.etcd_servers.iter().filter_map(host).collect();
-        (!addresses.is_empty()).then(|| Self { api: api.clone(), addresses, asked: None })
+        (!addresses.is_empty()).then(|| Self {
+            api: api.clone(),
+            addresses,
+            pauses: PAUSES,
+            next_query: Instant::now(),
+        })
     }
 
     /// Returns whether a neighbour reports this machine as removed. If the last query was too recent, returns false
     /// without asking again.
     pub(crate) async fn say_removed(&mut self) -> bool {
-        if self.asked.is_some_and(|asked| asked.elapsed() < QUERY_INTERVAL) {
+        if Instant::now() < self.next_query {
             return false;
         }
-        self.asked = Some(Instant::now());
+        if self.next_query.elapsed() > QUIET {
+            self.pauses.reset();
+        }
+        self.next_query = Instant::now() + self.pauses.pause();
         let asked = async {
             for address in &self.addresses {
                 if self.says_removed(address).await {

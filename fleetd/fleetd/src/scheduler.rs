@@ -3,21 +3,25 @@
 //! capacity that the other has just reserved. Both also respect the capacity that nodes report as reserved for the
 //! cluster endpoint's containers.
 //!
-//! The scheduler's lease lasts 3 s. A machine's lease lasts 5 s and is renewed four times in that period, so it always
-//! outlasts the scheduler's lease. If an outage of the store is long enough to expire a machine's lease, the scheduler
-//! has therefore already lost its leadership, and the next scheduler waits for machines to return. That is why a kv
-//! outage moves no units. Changing one TTL without the other breaks this guarantee.
+//! Only the leader has a lease for the leadership; the other candidates watch its key. That lease lasts 3 s. A
+//! machine's lease lasts 5 s and is renewed four times in that period, so it always outlasts the scheduler's lease. If
+//! an outage of the store is long enough to expire a machine's lease, the scheduler has therefore already lost its
+//! leadership. The next scheduler sees the outage in its own machine's lease, and waits for machines to return. That is
+//! why a kv outage moves no units. Changing one TTL without the other breaks this guarantee.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use backoff::Backoff;
 use fleet_registry::{Change, Lead, Registry, RegistryError};
 use swarm_control::Leader;
+use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use crate::departures::Departures;
+use crate::member::LeaseView;
 use crate::metrics::Metrics;
 use crate::swarm::Node;
 use crate::view::View;
@@ -28,7 +32,9 @@ use crate::view::View;
 const LEAD_TTL: Duration = Duration::from_secs(3);
 /// The longest TTL that [`longer_lead_ttl`] chooses. No unit is scheduled for this long after a leader has died.
 const MAX_LEAD_TTL: Duration = Duration::from_secs(15);
-const PAUSE: Duration = Duration::from_millis(500);
+const RETRIES: Backoff = Backoff::from_millis(500, 2000);
+/// A leadership that has lasted this long counts as a success, and resets the backoff.
+const SUCCESSFUL_LEAD: Duration = Duration::from_secs(30);
 /// The window in which changes are batched. Batching saves work, because a machine handles a batch of units almost as
 /// cheaply as a single unit.
 const DEBOUNCE: Duration = Duration::from_millis(5);
@@ -43,51 +49,69 @@ pub async fn run(
     grace: Duration,
     metrics: Arc<Metrics>,
 ) {
-    campaign(registry, machine, interval, grace, metrics, None).await;
+    // The caller has not registered a machine with this client, so another lease must reveal the store's outages.
+    let (lease_in, lease) = watch::channel(None);
+    let keep_lease = async {
+        let mut retries = RETRIES;
+        loop {
+            if let Ok(lease) = registry.machine_lease(grace).await.map(Arc::new) {
+                lease_in.send_replace(Some(Arc::clone(&lease)));
+                lease.lost().await;
+            }
+            tokio::time::sleep(retries.pause()).await;
+        }
+    };
+    let machine = Machine { id: machine, ttl: watch::channel(grace).1, lease };
+    tokio::join!(keep_lease, campaign(registry.clone(), machine, interval, metrics, None));
 }
 
-/// Schedules units like [`run`], and also reconciles the swarm's tasks and images.
-pub(crate) async fn run_with_swarm(
-    registry: Registry,
-    machine: String,
-    interval: Duration,
-    grace: Duration,
-    metrics: Arc<Metrics>,
-    node: Arc<Node>,
-) {
-    campaign(registry, machine, interval, grace, metrics, Some(node)).await;
+/// The machine on which a scheduler runs.
+pub(crate) struct Machine {
+    pub(crate) id: String,
+    /// The TTL of a machine's lease, which is also the time that machines get to return after an outage.
+    pub(crate) ttl: watch::Receiver<Duration>,
+    pub(crate) lease: LeaseView,
 }
 
-async fn campaign(
+/// Schedules units like [`run`]. With a `node`, it also reconciles the swarm's tasks and images.
+pub(crate) async fn campaign(
     registry: Registry,
-    machine: String,
+    Machine { id: machine, ttl: machine_ttl, lease }: Machine,
     interval: Duration,
-    grace: Duration,
     metrics: Arc<Metrics>,
     node: Option<Arc<Node>>,
 ) {
     // After an outage of the store, machines need time to register again, and their units must not be moved meanwhile.
     // An outage that expires a machine's lease is noticed here, because it first ends the shorter leadership lease or
-    // the wait for leadership. The daemon's start also counts as trouble, since the daemon may have been part of an
-    // outage.
+    // delays the renewals of this machine's lease. The daemon's start also counts as trouble, since the daemon may have
+    // been part of an outage.
     let mut troubled = Instant::now();
     let mut ttl = LEAD_TTL;
+    let mut retries = RETRIES;
     loop {
-        match registry.lead(&machine, ttl).await {
+        let outcome = registry.lead(&machine, ttl).await;
+        let grace = *machine_ttl.borrow();
+        match outcome {
             Ok(lead) => {
                 tracing::info!(machine = %machine, fence = lead.fence(), "scheduler leads");
                 metrics.leads();
+                let began = Instant::now();
+                troubled = troubled.max(lease.borrow().as_ref().map_or(began, |lease| lease.steady_since()));
                 let remaining_grace = grace.saturating_sub(troubled.elapsed());
                 let swarm = node
                     .as_ref()
                     .map(|node| Leader::new(node.control.clone(), lead.ownership().clone(), remaining_grace));
-                // The set ends its task when it is dropped.
-                let mut images = JoinSet::new();
+                // The set ends its tasks when it is dropped.
+                let mut duties = JoinSet::new();
                 if let Some(node) = &node {
-                    images.spawn(Arc::clone(node).keep_images());
+                    duties.spawn(Arc::clone(node).keep_images());
+                    duties.spawn(Arc::clone(node).lead_duties());
                 }
                 let ended = schedule(&registry, &lead, interval, troubled + grace, &metrics, swarm).await;
-                drop(images);
+                drop(duties);
+                if began.elapsed() > SUCCESSFUL_LEAD {
+                    retries.reset();
+                }
                 troubled = Instant::now();
                 metrics.leads_no_more();
                 if let Err(error) = ended {
@@ -103,7 +127,7 @@ async fn campaign(
             }
         }
         ttl = longer_lead_ttl(ttl, grace);
-        tokio::time::sleep(PAUSE).await;
+        tokio::time::sleep(retries.pause()).await;
     }
 }
 
@@ -135,6 +159,8 @@ async fn schedule(
             view.set_reserved_by_tasks(swarm.pass(view.for_swarm()).await);
         }
         let waits = Instant::now() < patient_until && !view.absent_machines().is_empty();
+        // Without a change, a pass that found nothing to do would find nothing again.
+        let mut again = waits.then_some(patient_until);
         if !waits {
             let began = Instant::now();
             let mut moves = view.moves();
@@ -144,8 +170,8 @@ async fn schedule(
                 return Err(error);
             }
             metrics.pass(moves.len(), began.elapsed());
+            again = (!moves.is_empty()).then(|| Instant::now() + interval);
         }
-        let again = if waits { patient_until } else { Instant::now() + interval };
         tokio::select! {
             () = lead.lost() => return Err(RegistryError::Deposed),
             changes = watch.next() => {
@@ -157,7 +183,7 @@ async fn schedule(
                     more?.changes.into_iter().for_each(|change| view.apply(change));
                 }
             }
-            () = tokio::time::sleep_until(again) => {}
+            () = tokio::time::sleep_until(again.unwrap_or(patient_until)), if again.is_some() => {}
             () = tasks_are_due(swarm.as_mut()) => {}
         }
     }

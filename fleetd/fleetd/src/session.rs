@@ -4,8 +4,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Result;
+use backoff::Backoff;
 use fleet_agent::{Ledger, UnitManager as _};
 use fleet_registry::{MachineRecord, Registry};
+use nix::time::ClockId;
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinSet;
 
@@ -16,12 +18,13 @@ use crate::faults::{self, Faults};
 use crate::metrics::Metrics;
 use crate::neighbours::Neighbours;
 use crate::units::Units;
-use crate::{member, operations, revoked, scheduler, swarm, upgrade};
+use crate::{member, operations, revoked, scheduler, swarm, tick, upgrade};
 
 const TRIM_INTERVAL: Duration = Duration::from_secs(5);
-const RETRY_DELAY: Duration = Duration::from_millis(500);
-/// The longest delay between attempts to reach the unit manager. A swarm node's host may have no unit manager at all.
-const LONGEST_RETRY_DELAY: Duration = Duration::from_secs(8);
+/// The CPU time after which a trim is worthwhile. An idle daemon would only have to fault the same pages in again.
+const TRIM_AFTER: Duration = Duration::from_millis(100);
+/// The pauses between attempts to reach the unit manager. A swarm node's host may have no unit manager at all.
+const MANAGER_RETRIES: Backoff = Backoff::from_millis(500, 8000);
 
 /// The tasks of one cluster membership. Dropping the session ends them.
 pub(crate) struct Session {
@@ -31,6 +34,8 @@ pub(crate) struct Session {
     pub(crate) record: watch::Sender<MachineRecord>,
     pub(crate) node: Option<Arc<swarm::Node>>,
     pub(crate) lease: member::LeaseView,
+    /// The TTL of the machine's lease: its own `agent_ttl`, or the cluster's if that is longer.
+    ttl: watch::Receiver<Duration>,
     /// The tasks that start units and containers. They are stopped first, because deregistering the machine still needs
     /// the other tasks.
     pub(crate) agents: JoinSet<()>,
@@ -53,7 +58,11 @@ impl Session {
         let node = swarm.map(|setup| swarm::Node::new(setup, &api, client.clone()));
         let tasks = api::bind(config, &api).await?.into_iter().collect();
         let (lease_in, lease) = watch::channel(None);
-        let mut session = Self { api, registry, record, node, lease, agents: JoinSet::new(), tasks };
+        let (ttl_in, ttl) = watch::channel(config.agent_ttl);
+        let mut session = Self { api, registry, record, node, lease, ttl, agents: JoinSet::new(), tasks };
+        if let Some(node) = session.node.clone() {
+            session.spawn(node.follow_timeouts(ttl_in));
+        }
         session.start_registration(config, lease_in);
         session.start_agents(config, &metrics)?;
         session.tasks.spawn(session.api.recorder.clone().run());
@@ -94,7 +103,7 @@ impl Session {
         self.tasks.spawn(faults::watch(checks.faults.clone(), checks.directories.clone(), Units::of(config)));
         if let Some(node) = self.node.clone() {
             self.start_swarm_agent(Arc::clone(&node), lease.clone(), config.agent_ttl);
-            self.tasks.spawn(Arc::clone(&node).watch_health());
+            self.tasks.spawn(Arc::clone(&node).watch_health(lease.clone()));
             self.spawn(node.run());
         }
         let units_changed = Arc::new(Notify::new());
@@ -123,9 +132,19 @@ impl Session {
         let registry = self.registry.clone();
         let record = self.record.subscribe();
         let id = config.machine_id.clone();
-        let ttl = config.agent_ttl;
+        let ttl = self.ttl.clone();
         self.spawn(async move {
-            let keep = || member::keep(registry.clone(), id.clone(), record.clone(), ttl, lease.clone());
+            let keep = || async {
+                let mut ttl = ttl.clone();
+                loop {
+                    let present = *ttl.borrow_and_update();
+                    // After a change, the previous lease is renewed until the machine is registered under the next one.
+                    tokio::select! {
+                        () = member::keep(registry.clone(), id.clone(), record.clone(), present, lease.clone()) => {}
+                        Ok(()) = ttl.changed() => {}
+                    }
+                }
+            };
             let let_expire = || async { drop(lease.send_replace(None)) };
             faults::unless(faults, Faults::prevent_units, keep, let_expire).await;
         });
@@ -145,16 +164,13 @@ impl Session {
     fn start_scheduler(&mut self, config: &Config, metrics: Arc<Metrics>) {
         let id = config.machine_id.clone();
         let interval = config.engine_reconcile_interval;
-        let grace = config.agent_ttl;
+        let machine = scheduler::Machine { id, ttl: self.ttl.clone(), lease: self.lease.clone() };
         let registry = self.registry.clone();
         let api = self.api.clone();
         let node = self.node.clone();
         self.spawn(async move {
             api.until_not_a_worker().await;
-            match node {
-                Some(node) => scheduler::run_with_swarm(registry, id, interval, grace, metrics, node).await,
-                None => scheduler::run(registry, id, interval, grace, metrics).await,
-            }
+            scheduler::campaign(registry, machine, interval, metrics, node).await;
         });
     }
 }
@@ -162,20 +178,24 @@ impl Session {
 /// Periodically returns freed heap memory to the system. A scheduler pass over thousands of tasks temporarily needs
 /// several times as much memory as their state does.
 async fn trim_heap() {
+    let cpu_time = || ClockId::CLOCK_PROCESS_CPUTIME_ID.now().map(Duration::from).ok();
+    let mut trimmed_at = Duration::ZERO;
     loop {
-        tokio::time::sleep(TRIM_INTERVAL).await;
-        heap_trim::trim();
+        tick::next(TRIM_INTERVAL).await;
+        if cpu_time().is_none_or(|now| now >= trimmed_at + TRIM_AFTER) {
+            heap_trim::trim();
+            trimmed_at = cpu_time().unwrap_or_default();
+        }
     }
 }
 
 async fn watch_units(mut manager: Units, units_changed: Arc<Notify>) {
-    let mut delay = RETRY_DELAY;
+    let mut retries = MANAGER_RETRIES;
     loop {
         if manager.changed().await.is_ok() {
-            delay = RETRY_DELAY;
+            retries.reset();
         } else {
-            tokio::time::sleep(delay).await;
-            delay = LONGEST_RETRY_DELAY.min(delay * 2);
+            tokio::time::sleep(retries.pause()).await;
         }
         units_changed.notify_one();
     }

@@ -4,6 +4,7 @@
 //! | --- | --- | --- | --- |
 //! | `record` | [`Record`] | managers | |
 //! | `public/roots` | the record's root certificates | with the record | read |
+//! | `public/heartbeat` | the record's heartbeat period in nanoseconds, once it has been changed | the leader | read |
 //! | `public/manager/M` | the manager's address | that manager | read |
 //! | `public/member/M` | the id of a hosted manager's member of the store | that manager | read |
 //! | `public/role/M` | the role that a node is to have | the leader | read |
@@ -28,6 +29,7 @@ use crate::voters;
 pub(crate) const RECORD: &str = "/_rmachine/cluster/record";
 const PUBLIC: &str = "/_rmachine/cluster/public/";
 pub(crate) const ROOTS: &str = "/_rmachine/cluster/public/roots";
+const HEARTBEAT: &str = "/_rmachine/cluster/public/heartbeat";
 pub(crate) const MANAGERS: &str = "/_rmachine/cluster/public/manager/";
 pub(crate) const MEMBERS: &str = "/_rmachine/cluster/public/member/";
 pub(crate) const ROLES: &str = "/_rmachine/cluster/public/role/";
@@ -82,6 +84,16 @@ impl Cluster {
     /// The trusted root certificates; the first one signs.
     pub async fn roots(&self) -> Result<Vec<String>> {
         parse(&self.client().get(ROOTS).await?.context("the swarm has no root certificate yet")?)
+    }
+
+    /// Returns the swarm's heartbeat period in nanoseconds as the leader has published it, or 0 for the default.
+    pub async fn heartbeat_period(&self) -> Result<i64> {
+        Ok(self.client().get(HEARTBEAT).await?.and_then(|pair| parse(&pair).ok()).unwrap_or(0))
+    }
+
+    /// Publishes the swarm's heartbeat period for all nodes, since a worker cannot read the record.
+    pub async fn set_heartbeat_period(&self, period: i64) -> Result<()> {
+        self.put(HEARTBEAT, "", &period).await
     }
 
     /// The managers by machine id.

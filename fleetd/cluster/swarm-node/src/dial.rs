@@ -5,7 +5,7 @@
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use kv_client::{Client, Config, ConfigError, Dialer, Tls};
@@ -15,7 +15,7 @@ use tokio::sync::watch;
 
 use crate::kvd::Ports;
 
-/// The number of endpoints: the node's own store member and six other members. With up to eleven managers, any six
+/// The largest number of endpoints: the node's own store member and six other members. With up to eleven managers, any six
 /// include at least one member of every majority. So as long as there is a quorum, at least one endpoint works.
 const SLOTS: u16 = 7;
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -37,6 +37,7 @@ pub fn client(
     // The connect timeout includes the TLS handshake. It is short enough for a request to try two more members.
     config.connect_timeout = config.connect_timeout.max(request_timeout * 2 / 5);
     let was_reached = Arc::new(AtomicBool::new(false));
+    let members = others.clone();
     config.dialer = Some(Dialer::new(move |_, slot| {
         let own = own.borrow().map(|ports| ports.clients);
         let other = slot.checked_sub(1).and_then(|at| others.borrow().iter().cycle().nth(at.into()).copied());
@@ -53,7 +54,14 @@ pub fn client(
             outcome
         })
     }));
-    Client::new(config)
+    let client = Client::new(config)?;
+    // The count never falls, because the only connection to a remaining member may be in the last slot.
+    let most = AtomicUsize::new(0);
+    client.count_endpoints_with(move || {
+        let count = 1 + members.borrow().len();
+        most.fetch_max(count, Ordering::Relaxed).max(count)
+    });
+    Ok(client)
 }
 
 /// Directs the client to the node's own member if that member is serving, so that requests never wait for a lost

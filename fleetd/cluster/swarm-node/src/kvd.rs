@@ -120,6 +120,8 @@ impl Launcher {
         command.args(["--initial-cluster", &self.initial_cluster, "--initial-cluster-state", state]);
         // A watcher that falls further behind reads everything again.
         command.args(["--auto-compaction-retention", "2m"]);
+        // Heartbeats are most of an idle swarm's work. This is the longest interval that the election timeout allows.
+        command.args(["--heartbeat-interval", "200"]);
         command.args(["--initial-cluster-token", &self.name]);
         command.args(["--advertise-client-urls", &url, "--initial-advertise-peer-urls", &url]);
         command.args(["--listen-client-urls", &crate::voters::url(ports.clients)]);

@@ -19,8 +19,8 @@ use crate::measure::Machines;
 use crate::records::{self, Records};
 use crate::round::{Job, Round};
 
-/// The interval at which the in-memory copy of the services is searched for autoscaling labels.
-const POLL_INTERVAL: Duration = Duration::from_secs(3);
+/// The delay between a change of the swarm's state and the next search of its services for autoscaling labels.
+const SEARCH_DELAY: Duration = Duration::from_secs(2);
 const INVALID_POLICY_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The latest load of each autoscaled template or service, by name. Only the leader has this data.
@@ -41,6 +41,7 @@ pub async fn run(
     state.absorb(&feed.next().await);
     loop {
         let now = start.elapsed();
+        let change = control.map(Control::next_change);
         let orphans = state.refresh(control.and_then(Control::autoscaled));
         if !orphans.is_empty() || state.jobs.values().any(|job| job.due <= now) {
             // Errors are not logged here, because the scheduler logs outages of the store.
@@ -53,10 +54,17 @@ pub async fn run(
         }
         usage.send_replace(state.usage());
         let wake = state.reschedule(now, start.elapsed());
+        let services_changed = async {
+            change?.await;
+            tokio::time::sleep(SEARCH_DELAY).await;
+            Some(())
+        };
         tokio::select! {
             biased;
             batch = feed.next() => state.absorb(&batch),
-            () = tokio::time::sleep_until(start + wake) => {}
+            Some(()) = services_changed => {}
+            () = tokio::time::sleep(SEARCH_DELAY), if !orphans.is_empty() => {}
+            () = tokio::time::sleep_until(start + wake.unwrap_or_default()), if wake.is_some() => {}
         }
     }
 }
@@ -120,17 +128,17 @@ impl State {
         }
     }
 
-    /// Sets the next due time of each job that ran in this round, and returns the time at which to wake up.
+    /// Sets the next due time of each job that ran in this round, and returns the time at which the first job is due.
     ///
     /// Due times are multiples of the job's interval, so that jobs can share a snapshot. They are also at least half an
     /// interval away, so that rates are measured over a meaningful period.
-    fn reschedule(&mut self, began: Duration, now: Duration) -> Duration {
+    fn reschedule(&mut self, began: Duration, now: Duration) -> Option<Duration> {
         for job in self.jobs.values_mut().filter(|job| job.due <= began) {
             let interval =
                 job.scaler.as_ref().map_or(INVALID_POLICY_INTERVAL, |scaler| scaler.policy().interval);
             job.due = interval * (now.div_duration_f64(interval).round() as u32 + 1);
         }
-        self.jobs.values().map(|job| job.due).fold(now + POLL_INTERVAL, Duration::min)
+        self.jobs.values().map(|job| job.due).min()
     }
 
     fn usage(&self) -> BTreeMap<String, String> {

@@ -1,7 +1,7 @@
 //! Checks the format version of everything that fleetd keeps in the store, including swarm mode's data. The version is
 //! in the key `format` under the prefix, and is 1 if that key is missing.
 
-use kv_client::{Txn, compare, op};
+use kv_client::{Txn, WatchOptions, Watcher, compare, op};
 
 use crate::{Registry, RegistryError};
 
@@ -27,12 +27,24 @@ pub enum FormatError {
 }
 
 impl Registry {
+    /// Starts a watch that reports each change of the format.
+    ///
+    /// # Errors
+    /// The store does not answer.
+    pub async fn watch_format(&self) -> Result<Watcher, RegistryError> {
+        Ok(self.client.watch(WatchOptions::key(self.format_key())).await?)
+    }
+
+    fn format_key(&self) -> String {
+        format!("{}format", self.keys.all())
+    }
+
     /// Checks that this release may use the keys.
     ///
     /// # Errors
     /// The format is too new, or the store does not answer.
     pub async fn check_format(&self) -> Result<(), FormatError> {
-        let key = format!("{}format", self.keys.all());
+        let key = self.format_key();
         let Some(pair) = self.client.get(key.clone()).await.map_err(RegistryError::from)? else {
             let txn = Txn::new().when([compare::absent(key.clone())]).then([op::put(key, "1")]);
             // Errors are ignored: a worker is not allowed to write this key, and does not need to.

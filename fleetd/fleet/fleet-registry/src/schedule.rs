@@ -63,13 +63,13 @@ pub struct Move {
 }
 
 impl Registry {
-    /// Waits until this process is the cluster's scheduler. `who` is a display name.
+    /// Waits until this process is the cluster's scheduler. `who` is a display name. Only the leader has a lease
+    /// of `ttl`; the others watch its key.
     ///
     /// # Errors
-    /// Fails if the store does not answer, or the lease ran out while waiting.
+    /// Fails if the store does not answer.
     pub async fn lead(&self, who: &str, ttl: Duration) -> Result<Lead, RegistryError> {
-        let lease = self.client.lease(ttl).await?;
-        let ownership = self.client.campaign(&self.keys.scheduler(), &lease, who.to_owned()).await?;
+        let (lease, ownership) = self.client.campaign(&self.keys.scheduler(), ttl, who.to_owned()).await?;
         Ok(Lead { lease, ownership })
     }
 

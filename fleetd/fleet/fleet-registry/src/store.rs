@@ -123,8 +123,13 @@ impl Store {
 
     /// Campaigns for leadership. The request is left out of the statistics, because it blocks for as long as another
     /// leader is in place.
-    pub(crate) async fn campaign(&self, name: &str, lease: &LeaseKeeper, who: String) -> Result<Ownership> {
-        self.client.campaign(name, lease, who).await
+    pub(crate) async fn campaign(
+        &self,
+        name: &str,
+        ttl: std::time::Duration,
+        who: String,
+    ) -> Result<(LeaseKeeper, Ownership)> {
+        self.client.campaign_when_vacant(name, ttl, who).await
     }
 
     pub(crate) async fn leader(&self, name: &str) -> Result<Option<KeyValue>> {

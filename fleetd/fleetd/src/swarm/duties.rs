@@ -2,24 +2,37 @@
 //! advances root rotations.
 
 use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, bail};
+use backoff::Backoff;
 use cluster_core::Role;
 use cluster_core::roles::{self, Step};
 use fleet_join::MemberRole;
 use swarm_api::{Availability, NodeRole};
+use swarm_core::timeouts::Timeouts;
 use swarm_node::record::Record;
 use swarm_node::spec::{DEFAULT_CERT_EXPIRY, new_swarm};
 use swarm_node::{Key, exposed, voters};
 
 use super::{Node, Result, core_role, member_role};
+use crate::signer::Signer;
+use crate::tick;
 
-pub(super) const RETRY_DELAY: Duration = Duration::from_millis(500);
-/// The poll interval for changes that no watch reports, such as a change of leader or rmachine's removal of a machine.
+pub(super) const RETRIES: Backoff = Backoff::from_millis(500, 2000);
+/// How often the leader asks its member of the store whether anything has changed that it does not watch, such as
+/// rmachine's removal of a machine. The question involves no other member.
 const IDLE_INTERVAL: Duration = Duration::from_secs(5);
 /// The window in which changes are collected, so that they cause only one pass.
 const DEBOUNCE: Duration = Duration::from_millis(200);
+
+/// When the leader's next pass is due, unless something changes.
+enum Next {
+    Idle,
+    Soon,
+}
 
 impl Node {
     /// Adds this node to the list of managers. The swarm's first manager also creates the swarm's record. After one
@@ -68,50 +81,74 @@ impl Node {
         record.unlock_key(&self.membership.data_key(&record)?)
     }
 
-    /// Repeats the manager's duties until it is cancelled.
-    pub(super) async fn perform_duties(&self) {
+    /// Makes this manager known to the swarm.
+    pub(super) async fn prepare_manager(&self) {
+        self.membership.api.until_signer(Signer::signs).await;
+        let mut retries = RETRIES;
+        while let Err(error) = self.prepare().await {
+            tracing::debug!(error = %format!("{error:#}"), "this manager is not listed; trying again");
+            tokio::time::sleep(retries.pause()).await;
+        }
+    }
+
+    /// Repeats the leader's duties until it is cancelled.
+    pub(crate) async fn lead_duties(self: Arc<Self>) -> Infallible {
         let mut cluster = self.changed.subscribe();
         let mut nodes = self.control.nodes_changed();
         let mut revisions = [0; 2];
+        let mut retries = RETRIES;
         loop {
-            let outcome =
-                if self.is_manager() { self.duties(&mut revisions).await } else { Ok(IDLE_INTERVAL) };
-            let delay = outcome.unwrap_or_else(|error| {
-                tracing::debug!(error = %format!("{error:#}"), "membership is not in step; trying again");
-                RETRY_DELAY
-            });
-            tokio::select! {
-                _ = cluster.changed() => revisions = [0; 2],
-                _ = nodes.changed() => revisions = [0; 2],
-                () = tokio::time::sleep(delay) => {}
+            let outcome = if self.is_manager() { self.duties(&mut revisions).await } else { Ok(Next::Idle) };
+            if outcome.is_ok() {
+                retries.reset();
             }
+            let next_pass = async {
+                match outcome {
+                    Ok(Next::Idle) => tick::next(IDLE_INTERVAL).await,
+                    Ok(Next::Soon) => tokio::time::sleep(2 * DEBOUNCE).await,
+                    Err(error) => {
+                        tracing::debug!(error = %format!("{error:#}"), "membership is not in step; trying again");
+                        tokio::time::sleep(retries.pause()).await;
+                    }
+                }
+            };
+            tokio::select! {
+                _ = cluster.changed() => {}
+                _ = nodes.changed() => {}
+                () = next_pass => continue,
+            }
+            revisions = [0; 2];
             tokio::time::sleep(DEBOUNCE).await;
         }
     }
 
-    /// Performs the manager's duties once, and returns the delay until the next pass.
+    /// Performs the leader's duties once.
     ///
     /// `revisions` holds the store revisions at which the leader's last two complete passes began. If both equal the
     /// current revision, nothing has changed and this pass is skipped. Two passes are required because the first may
     /// have worked from an outdated copy of the state.
-    async fn duties(&self, revisions: &mut [i64; 2]) -> Result<Duration> {
+    async fn duties(&self, revisions: &mut [i64; 2]) -> Result<Next> {
         self.prepare().await?;
-        if self.membership.api.registry.leader().await?.as_deref() != Some(self.machine()) {
-            return Ok(IDLE_INTERVAL);
-        }
-        let revision = self.membership.cluster.client().status().await?.header.unwrap_or_default().revision;
-        if *revisions == [revision; 2] {
-            return Ok(IDLE_INTERVAL);
+        let cluster = &self.membership.cluster;
+        let revision = cluster.client().status().await?.header.unwrap_or_default().revision;
+        if *revisions == [revision; 2]
+            || self.membership.api.registry.leader().await?.as_deref() != Some(self.machine())
+        {
+            return Ok(Next::Idle);
         }
         self.align_roles().await?;
         self.readmit().await?;
         let record = self.record().await?;
+        let period = record.swarm.spec.dispatcher.heartbeat_period;
+        if Timeouts::of(period) != Timeouts::of(cluster.heartbeat_period().await?) {
+            cluster.set_heartbeat_period(period).await?;
+        }
         if !record.swarm.root_rotation_in_progress {
             *revisions = [revisions[1], revision];
-            return Ok(IDLE_INTERVAL);
+            return Ok(Next::Idle);
         }
         self.advance_rotation(record).await?;
-        Ok(DEBOUNCE)
+        Ok(Next::Soon)
     }
 
     async fn align_roles(&self) -> Result<()> {

@@ -1,13 +1,19 @@
 //! Performs the steps of a reconciliation pass that are the same on every node. `cluster_core::pass` decides on the
 //! steps. `hosted::follow` and `standalone::follow` perform the steps that depend on where a node keeps its files.
 
+use std::time::Duration;
+
 use anyhow::{Context as _, bail};
+use backoff::Backoff;
 use cluster_core::pass::{Observation, Pass, Step, Store};
 use swarm_api::NodeRole;
 use swarm_node::state::Credentials;
 use swarm_node::{dial, voters};
+use tokio::sync::watch;
 
 use super::{HANDOVER, Node, Result, core_role};
+
+const IDLE_PAUSES: Backoff = Backoff::new(Duration::from_secs(5), Duration::from_secs(60));
 
 /// The progress of one reconciliation pass on a node.
 pub(super) struct Progress {
@@ -74,5 +80,36 @@ impl Progress {
             other => bail!("this node cannot perform the step {other:?}"),
         }
         Ok(())
+    }
+}
+
+/// Times the passes that look for changes which no watch reports: changes of the store's members, and the aging of the
+/// certificate. The members change soon after something that is watched, or together with an outage of the store. So
+/// these passes are frequent after such an event, and then become rare.
+pub(super) struct IdlePasses {
+    pauses: Backoff,
+    resumed: watch::Receiver<()>,
+}
+
+impl IdlePasses {
+    pub(super) fn new(node: &Node) -> Self {
+        Self { pauses: IDLE_PAUSES, resumed: node.membership.cluster.client().resumed() }
+    }
+
+    /// Records that something has changed.
+    pub(super) fn hurry(&mut self) {
+        self.pauses.reset();
+    }
+
+    pub(super) async fn until_due(&mut self) {
+        tokio::select! {
+            Ok(()) = self.resumed.changed() => {
+                self.hurry();
+                // The other watches resume meanwhile.
+                tokio::time::sleep(self.pauses.pause()).await;
+                self.resumed.mark_unchanged();
+            }
+            () = tokio::time::sleep(self.pauses.pause()) => {}
+        }
     }
 }

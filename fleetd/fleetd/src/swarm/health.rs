@@ -10,9 +10,11 @@ use swarm_control::NO_SPACE;
 use swarm_node::relocation;
 use time::OffsetDateTime;
 use tokio::net::TcpStream;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
 use super::Node;
+use crate::member::LeaseView;
+use crate::tick;
 
 const INTERVAL: Duration = Duration::from_secs(10);
 const TIMEOUT: Duration = Duration::from_secs(2);
@@ -26,7 +28,8 @@ const JOIN_AGAIN: &str = "\"docker swarm leave --force\" here and join again";
 
 impl Node {
     /// Logs each new problem, until it is cancelled.
-    pub(crate) async fn watch_health(self: Arc<Self>) {
+    pub(crate) async fn watch_health(self: Arc<Self>, mut lease: LeaseView) {
+        let mut is_registered = false;
         let mut known = Vec::new();
         loop {
             if let Err(error) =
@@ -44,14 +47,19 @@ impl Node {
             known = problems;
             // This call only updates the timer for an unregistered agent. The result is not logged, because a cluster's
             // machine may run without our engine, and so without an agent.
-            self.agent_problem().await;
+            // A registration lasts as long as the machine's lease.
+            if !is_registered || lease.has_changed().unwrap_or(true) {
+                lease.mark_unchanged();
+                let is_fine = self.agent_problem().await.is_none();
+                is_registered = is_fine && self.unregistered_since.lock().is_ok_and(|since| since.is_none());
+            }
             if self.is_locked_out().await {
                 let socket = self.membership.engine_socket();
                 let client = self.membership.cluster.client();
                 // A failure is retried in the next round.
                 let _ = departure::stop_tasks(&socket, self.machine(), client).await;
             }
-            sleep(INTERVAL).await;
+            tick::next(INTERVAL).await;
         }
     }
 

@@ -9,7 +9,7 @@ use cluster_core::leave::{self, Next, Notice};
 use http::Method;
 use tokio::time::{sleep, timeout};
 
-use super::duties::RETRY_DELAY;
+use super::duties::RETRIES;
 use super::error::status;
 use super::{HANDOVER, Node, PEER_PATH, Result, tasks};
 use crate::config::Config;
@@ -57,6 +57,7 @@ pub(super) async fn withdraw(
 async fn notify(node: &Node) -> Next {
     let membership = &node.membership;
     let path = format!("{PEER_PATH}leave");
+    let mut retries = RETRIES;
     loop {
         let mut other_managers = 0;
         if node.is_manager()
@@ -73,7 +74,7 @@ async fn notify(node: &Node) -> Next {
             }
             (next, _) => return next,
         }
-        sleep(RETRY_DELAY).await;
+        sleep(retries.pause()).await;
     }
 }
 

@@ -45,12 +45,13 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use cluster_core::{Kind, Role};
 use fleet_join::MemberRole;
 use swarm_api::{Availability, Swarm};
 use swarm_control::Control;
+use swarm_core::timeouts::Timeouts;
 use tokio::sync::{OnceCell, watch};
 
 use crate::api::Api;
@@ -134,7 +135,7 @@ impl Node {
     pub(crate) async fn run(self: Arc<Self>) {
         let manage = async {
             self.membership.api.until_not_a_worker().await;
-            tokio::join!(self.control.follow(), self.perform_duties());
+            tokio::join!(self.control.follow(), self.prepare_manager());
         };
         tokio::join!(
             self.membership.cluster.watch(&self.changed),
@@ -146,12 +147,38 @@ impl Node {
 
     async fn follow_managers(&self) {
         let mut changed = self.changed.subscribe();
+        let mut retries = duties::RETRIES;
         loop {
             if self.membership.read_managers().await.is_ok() {
+                retries.reset();
                 let _ = changed.changed().await;
             } else {
-                tokio::time::sleep(duties::RETRY_DELAY).await;
+                tokio::time::sleep(retries.pause()).await;
             }
+        }
+    }
+
+    /// Applies the cluster's timeouts until it is cancelled. `ttl` begins as the machine's own `agent_ttl`.
+    pub(crate) async fn follow_timeouts(self: Arc<Self>, ttl: watch::Sender<Duration>) {
+        let own = *ttl.borrow();
+        let cluster = &self.membership.cluster;
+        let mut changed = self.changed.subscribe();
+        let mut retries = duties::RETRIES;
+        loop {
+            let Ok(timeouts) = cluster.heartbeat_period().await.map(Timeouts::of) else {
+                tokio::time::sleep(retries.pause()).await;
+                continue;
+            };
+            retries.reset();
+            // With the default period, a machine's own request timeout applies, however short it is.
+            let is_default = timeouts.lease == Timeouts::of(0).lease;
+            cluster.client().allow_requests(if is_default { Duration::ZERO } else { timeouts.request });
+            let lease = own.max(timeouts.lease);
+            if lease != *ttl.borrow() {
+                tracing::info!(seconds = lease.as_secs(), "the machine's lease changes its length");
+                ttl.send_replace(lease);
+            }
+            let _ = changed.changed().await;
         }
     }
 

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use backoff::Backoff;
 use bytes::Bytes;
 use http::Method;
 use swarm_agent::departure;
@@ -14,6 +15,8 @@ use crate::api::is_removal_notice;
 use crate::member::LeaseView;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
+/// The pauses between the questions whether this node was removed. Each costs a TLS handshake with a manager.
+const QUERY_PAUSES: Backoff = Backoff::from_millis(2000, 20_000);
 
 impl Node {
     pub(crate) async fn run_agent(self: Arc<Self>, mut lease: LeaseView, ttl: Duration) {
@@ -26,7 +29,7 @@ impl Node {
             self.removed.store(false, Ordering::Relaxed);
             let client = self.membership.cluster.client().clone();
             tokio::select! {
-                () = swarm_agent::run_with_provider(self.agent_config(), client, ttl, self.image_provider()) => {}
+                () = swarm_agent::run_with_lease(self.agent_config(), client, ttl, self.image_provider(), lease.clone()) => {}
                 () = self.until_removed(&lease) => {}
             }
             tracing::warn!("this node was removed from the swarm: its tasks stop");
@@ -94,12 +97,16 @@ impl Node {
 
     async fn until_removed(&self, lease: &LeaseView) {
         let mut lease = lease.clone();
+        let mut pauses = QUERY_PAUSES;
         loop {
+            if lease.borrow().is_some() {
+                pauses.reset();
+            }
             let is_lost = lease.wait_for(Option::is_none).await.is_ok();
             if is_lost && self.was_removed().await {
                 return;
             }
-            tokio::time::sleep(POLL_INTERVAL).await;
+            tokio::time::sleep(pauses.pause()).await;
         }
     }
 

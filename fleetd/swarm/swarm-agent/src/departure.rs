@@ -79,6 +79,18 @@ pub async fn stop_tasks(engine_socket: &Path, machine: &str, client: &Client) ->
     Ok(())
 }
 
+/// Marks the node as absent if it is still announced under `lease`, which will outlive the agent.
+pub async fn withdraw(machine: &str, client: &Client, lease: i64) {
+    attempt(async {
+        let key = swarm_store::keys::presence(machine);
+        if client.get(key.clone()).await?.is_some_and(|pair| pair.lease == lease) {
+            client.delete(key).await?;
+        }
+        Ok(())
+    })
+    .await;
+}
+
 /// Makes the published ports refuse connections until the next agent starts, since nothing updates their backends in
 /// the meantime.
 pub async fn close_ports(engine_socket: &Path) {

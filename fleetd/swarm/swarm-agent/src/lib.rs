@@ -28,9 +28,11 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use backoff::Backoff;
 use bytes::Bytes;
 use engine_client::Request;
 use http::Method;
+use kv_client::LeaseKeeper;
 use swarm_core::images::Need;
 use swarm_store::{Assignments, MachineStore};
 use tokio::sync::{Notify, Semaphore, watch};
@@ -41,8 +43,10 @@ pub use engine::EngineError;
 pub use images::provide_image;
 pub use network::encryption::{encrypts_by_default, has_wireguard};
 
-/// The pause before a call to the engine or the store is repeated.
+/// The pause before a call to the engine is repeated.
 const RETRY: Duration = Duration::from_millis(250);
+/// The pauses before a call to the store is repeated.
+const STORE_RETRIES: Backoff = Backoff::from_millis(250, 1000);
 /// How long to wait before stopping a task, so that all machines can take it out of their load balancers.
 const DRAIN: Duration = Duration::from_secs(2);
 /// The default TTL of the lease that makes the node count as ready.
@@ -83,6 +87,7 @@ pub struct Config {
 struct Agent {
     config: Config,
     ttl: Duration,
+    machine_lease: watch::Receiver<Option<Arc<LeaseKeeper>>>,
     engine: Engine,
     /// Whether the engine's event stream is broken.
     engine_down: watch::Sender<bool>,
@@ -135,8 +140,21 @@ pub async fn run_with_provider(
     ttl: Duration,
     provider: ImageProvider,
 ) {
+    run_with_lease(config, client, ttl, provider, watch::channel(None).1).await;
+}
+
+/// Runs the agent like [`run_with_provider`]. While `machine_lease` has a lease, the node is announced under it, and the
+/// agent needs no lease of its own.
+pub async fn run_with_lease(
+    config: Config,
+    client: kv_client::Client,
+    ttl: Duration,
+    provider: ImageProvider,
+    machine_lease: watch::Receiver<Option<Arc<LeaseKeeper>>>,
+) {
     let agent = Arc::new(Agent {
         ttl,
+        machine_lease,
         engine: Engine::new(&config.engine_socket),
         engine_down: watch::Sender::default(),
         placed_changed: Notify::new(),
@@ -192,11 +210,12 @@ pub async fn leave(engine_socket: &Path) -> Result<(), EngineError> {
 
 /// Repeats a call to the store until it succeeds.
 async fn retry<T, F: Future<Output = kv_client::Result<T>>>(call: impl Fn() -> F) -> T {
+    let mut retries = STORE_RETRIES;
     loop {
         match call().await {
             Ok(value) => return value,
             Err(error) => tracing::debug!(%error, "the store is unavailable"),
         }
-        tokio::time::sleep(RETRY).await;
+        tokio::time::sleep(retries.pause()).await;
     }
 }

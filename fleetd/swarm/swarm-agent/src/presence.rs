@@ -1,15 +1,17 @@
 //! Publishes the node's description to the cluster, under the lease that marks the node as ready.
 //!
+//! That is the machine's lease. A machine that cannot run units has none, and the agent then keeps a lease of its own.
 //! The lease does not depend on the engine, because containers keep running without the engine and must not be
 //! replaced. Two more records are published beside the description. The first holds the node's problems from `docker
 //! info`, so that `docker node inspect` can show them. The second tells the schedulers what plain containers have
 //! reserved.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use engine_node_api::{DISK_FULL, encryption};
-use kv_client::{Client, Txn, op};
+use kv_client::{Client, LeaseKeeper, Txn, op};
 use serde::Deserialize;
 use swarm_api::agent::Presence;
 use swarm_api::{EngineDescription, NodeDescription, Platform, Plugin, Resources};
@@ -19,12 +21,15 @@ use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
 use crate::network::encryption::has_wireguard;
-use crate::{Agent, RETRY, reserved, retry};
+use crate::{Agent, RETRY, STORE_RETRIES, reserved, retry};
 
-/// How often the description is read again: labels and the host name can change.
-const REFRESH: Duration = Duration::from_secs(10);
+/// How often the description is read again: labels and the host name can change. On a manager, the engine's answer
+/// takes several reads from the store.
+const REFRESH: Duration = Duration::from_secs(30);
 /// How often the description is read again while something is wrong.
 const RECHECK: Duration = Duration::from_secs(2);
+/// How long the agent waits for the machine's lease. The previous lease lasts at least 3.75 s after it was dropped.
+const LEASE_WAIT: Duration = Duration::from_secs(1);
 
 /// The part of `docker info` that describes a node.
 #[derive(Default, Deserialize)]
@@ -79,6 +84,7 @@ pub(crate) async fn stored(machine: &str, client: &Client) -> kv_client::Result<
 }
 
 async fn describe(agent: &Agent, latest: watch::Sender<Option<Presence>>, problem: &watch::Sender<String>) {
+    let mut engine = agent.engine_down.subscribe();
     loop {
         let Ok(info) = agent.engine.client.json::<Info>(&engine_client::Request::get("/info")).await else {
             sleep(RETRY).await;
@@ -94,7 +100,8 @@ async fn describe(agent: &Agent, latest: watch::Sender<Option<Presence>>, proble
             ..Presence::default()
         };
         latest.send_if_modified(|latest| latest.replace(presence) != *latest);
-        sleep(pause).await;
+        // An engine that has restarted may have other labels.
+        let _ = timeout(pause, engine.changed()).await;
     }
 }
 
@@ -107,8 +114,10 @@ async fn announce(
 ) {
     let mut engine = agent.engine_down.subscribe();
     let mut resumed = client.resumed();
+    let mut machine_lease = agent.machine_lease.clone();
     loop {
-        let lease = retry(|| client.lease(agent.ttl)).await;
+        let lease = choose_lease(agent, client, &mut machine_lease).await;
+        let mut retries = STORE_RETRIES;
         while !lease.is_lost() {
             let engine_down = *engine.borrow_and_update();
             let presence = changes.borrow_and_update().clone().map(|it| Presence { engine_down, ..it });
@@ -118,10 +127,12 @@ async fn announce(
                 && let Err(error) = publish(agent, client, &presence, problem, total, lease.id()).await
             {
                 tracing::debug!(%error, "could not announce the node");
-                sleep(RETRY).await;
+                sleep(retries.pause()).await;
                 continue;
             }
+            retries.reset();
             tokio::select! {
+                Ok(()) = machine_lease.changed() => break,
                 _ = lease.lost() => {}
                 _ = changes.changed() => {}
                 _ = engine.changed() => {}
@@ -131,6 +142,30 @@ async fn announce(
                 _ = resumed.changed() => {}
             }
         }
+    }
+}
+
+/// Returns the machine's lease, or a new lease if the machine has none.
+async fn choose_lease(
+    agent: &Agent,
+    client: &Client,
+    machine_lease: &mut watch::Receiver<Option<Arc<LeaseKeeper>>>,
+) -> Arc<LeaseKeeper> {
+    let own = async {
+        // A machine that has lost its lease is usually about to get the next one.
+        if agent.machine_lease.has_changed().is_ok() {
+            sleep(LEASE_WAIT).await;
+        }
+        retry(|| client.lease(agent.ttl)).await
+    };
+    let shared = async {
+        let found = machine_lease.wait_for(|lease| lease.as_ref().is_some_and(|it| !it.is_lost())).await;
+        found.ok()?.clone()
+    };
+    tokio::select! {
+        biased;
+        Some(lease) = shared => lease,
+        lease = own => Arc::new(lease),
     }
 }
 

@@ -123,6 +123,16 @@ impl Control {
         }
     }
 
+    /// Returns a future that completes at the first change of the state after this call.
+    pub fn next_change(&self) -> impl Future<Output = ()> + Send + use<> {
+        let mut mirror = self.mirror.subscribe();
+        async move {
+            if mirror.changed().await.is_err() {
+                std::future::pending().await
+            }
+        }
+    }
+
     /// Returns the reservations of tasks and plain containers on each machine, as last seen.
     pub fn reserved(&self) -> Reservations {
         let mirror = self.mirror.borrow();

@@ -22,6 +22,7 @@ pub mod registry_auth;
 pub mod render;
 mod state;
 pub mod template;
+pub mod timeouts;
 pub mod volumes;
 
 pub use orchestrator::{Fleet, Inputs, Orchestrator, Plan};

@@ -1,14 +1,14 @@
 //! Follows a prefix of the store through outages, compactions and restores.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
+use backoff::Backoff;
 use kv_client::pb::RangeResponse;
 use kv_client::{Client, Event, EventType, Interruption, KeyValue, WatchOptions, Watcher};
 use serde::de::DeserializeOwned;
 use tokio::task::JoinSet;
 
-const RETRY: Duration = Duration::from_millis(250);
+const RETRIES: Backoff = Backoff::from_millis(250, 1000);
 
 /// A stream that delivers the current contents of a prefix, followed by the changes to it.
 pub struct Feed {
@@ -74,9 +74,10 @@ async fn snapshot(
     prefix: String,
     mut interruption: Option<Interruption>,
 ) -> (Batch, Watcher) {
+    let mut retries = RETRIES;
     loop {
         if interruption.is_some() {
-            tokio::time::sleep(RETRY).await;
+            tokio::time::sleep(retries.pause()).await;
         }
         match client.read_and_watch(WatchOptions::prefix(prefix.clone())).await {
             Ok((range, watcher)) => return (Batch::of_range(&prefix, &range), watcher),

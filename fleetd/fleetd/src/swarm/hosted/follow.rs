@@ -4,7 +4,6 @@
 use std::net::SocketAddr;
 use std::ops::ControlFlow;
 use std::sync::Arc;
-use std::time::Duration;
 
 use anyhow::ensure;
 use cluster_core::pass::{Step, Store};
@@ -18,14 +17,9 @@ use tokio::sync::{mpsc, watch};
 use crate::config::Config;
 use crate::former_member;
 use crate::member::LeaseView;
-use crate::swarm::follow::Progress;
+use crate::swarm::duties::RETRIES;
+use crate::swarm::follow::{IdlePasses, Progress};
 use crate::swarm::{Node, Result};
-
-/// The poll interval for changes that no watch reports: changes of the store's members, and the aging of the
-/// certificate.
-const IDLE_INTERVAL: Duration = Duration::from_secs(10);
-/// The window in which changes are collected, so that they cause only one pass.
-const DEBOUNCE: Duration = Duration::from_millis(500);
 
 /// Synchronizes a hosted node for one session, during which its role does not change.
 pub(crate) struct Follower {
@@ -63,9 +57,14 @@ impl Follower {
 
     /// Returns a task that searches for the store's members after their addresses have changed. The task passes the new
     /// addresses to the store client.
-    pub(crate) fn find_stores(&self, node: &Node, tls: Tls) -> impl Future<Output = ()> + use<> {
+    pub(crate) fn find_stores(
+        &self,
+        node: &Node,
+        tls: Tls,
+        lease: LeaseView,
+    ) -> impl Future<Output = ()> + use<> {
         let client = node.membership.cluster.client().clone();
-        super::moves::find_stores(client, tls, node.membership.setup.address.ip(), self.stores.clone())
+        super::moves::find_stores(client, tls, node.membership.setup.address.ip(), self.stores.clone(), lease)
     }
 
     /// Returns a task that asks the store's other members whether this machine was removed.
@@ -78,6 +77,7 @@ impl Follower {
     /// the store authorizes each connection by the certificate that opened it.
     pub(crate) async fn run(self, node: Arc<Node>, role_changed: mpsc::Sender<()>) {
         let format = node.membership.api.format.clone();
+        let mut retries = RETRIES;
         // The store admits no expired certificate, not even to read its format.
         loop {
             if let Err(error) = self.revive_certificate(&node) {
@@ -86,19 +86,25 @@ impl Follower {
             if format.check().await.is_ok() {
                 return format.guard(self.follow(node, role_changed)).await;
             }
-            tokio::time::sleep(DEBOUNCE).await;
+            tokio::time::sleep(retries.pause()).await;
         }
     }
 
     async fn follow(mut self, node: Arc<Node>, role_changed: mpsc::Sender<()>) {
         let mut changed = node.changed.subscribe();
         let mut last_error = String::new();
+        let mut idle = IdlePasses::new(&node);
+        let mut retries = RETRIES;
         loop {
             changed.mark_unchanged();
             match Box::pin(self.pass(&node)).await.map_err(|error| format!("{error:#}")) {
                 Ok(ControlFlow::Break(())) => break,
                 Ok(ControlFlow::Continue(())) => {
-                    drop(tokio::time::timeout(IDLE_INTERVAL, changed.changed()).await)
+                    retries.reset();
+                    tokio::select! {
+                        _ = changed.changed() => idle.hurry(),
+                        () = idle.until_due() => {}
+                    }
                 }
                 Err(error) if error != last_error => {
                     tracing::warn!(%error, "node is not in step with its swarm; trying again");
@@ -106,7 +112,8 @@ impl Follower {
                 }
                 Err(_) => {}
             }
-            tokio::time::sleep(DEBOUNCE).await;
+            // The pause also lets further changes share the next pass.
+            tokio::time::sleep(retries.pause()).await;
         }
         let _ = role_changed.send(()).await;
     }

@@ -95,7 +95,13 @@ pub(crate) async fn depart(config: &Config, session: &Session) {
         Ok(service) if is_managed(config) => sign_off::job_of(config, service).await,
         _ => sign_off::own_job(config).await,
     };
-    node.depart(job.as_deref() != Some("stop")).await;
+    let is_stopped = job.as_deref() == Some("stop");
+    node.depart(!is_stopped).await;
+    // The machine's lease lasts until its units have stopped, and the node must get no tasks meanwhile.
+    let lease = session.lease.borrow().as_ref().map(|lease| lease.id());
+    if is_stopped && let Some(lease) = lease {
+        swarm_agent::departure::withdraw(node.machine(), session.registry.client(), lease).await;
+    }
 }
 
 /// Serves the API on port 2377 too, since that is the usual port for `docker swarm join`. The port is not opened if the

@@ -15,18 +15,21 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
+use backoff::Backoff;
 use kv_client::{Client, Tls};
 use swarm_node::hosted::{self, OWN_PORTS, own_address, services, settings, stores};
 use swarm_node::search;
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::config::Config;
+use crate::member::LeaseView;
 
 const ADDRESS_INTERVAL: Duration = Duration::from_secs(5);
 /// The delay after [`settle`] has failed, for example on a full disk. Each attempt restarts the session.
 const RETRY_DELAY: Duration = Duration::from_secs(60);
-const STORE_INTERVAL: Duration = Duration::from_secs(10);
+/// The pauses between checks of the store. They grow while searches do not help, since the store may only be slow.
+const STORE_PAUSES: Backoff = Backoff::from_millis(10_000, 40_000);
 /// How long kvd keeps the member addresses that a search has found. Once there is a quorum, each manager corrects its
 /// own entry in the store's member list well within this time.
 const HINT_LIFE: Duration = Duration::from_secs(120);
@@ -57,7 +60,7 @@ pub(crate) async fn until_moved(config: &Config) {
         }
     }
     loop {
-        sleep(ADDRESS_INTERVAL).await;
+        crate::tick::next(ADDRESS_INTERVAL).await;
         match own_address::successor(address) {
             Ok(Some(_)) => return,
             Ok(None) => {}
@@ -92,23 +95,34 @@ pub(super) async fn find_stores(
     tls: Tls,
     own: IpAddr,
     endpoints: watch::Sender<Vec<SocketAddr>>,
+    mut lease: LeaseView,
 ) {
     let IpAddr::V4(own) = own else { return };
     let mut last_search = Instant::now();
+    let mut pauses = STORE_PAUSES;
     loop {
-        let next_turn = sleep(STORE_INTERVAL);
-        let outcome = if client.members().await.is_err() {
+        let began = Instant::now();
+        let mut is_settled = false;
+        let is_answering = client.members().await.is_ok();
+        if is_answering {
+            pauses.reset();
+        }
+        let outcome = if !is_answering {
             last_search = Instant::now();
             search_once(own, &tls, &endpoints).await
         } else if last_search.elapsed() > HINT_LIFE {
-            stores::set_hints(&BTreeMap::new())
+            stores::set_hints(&BTreeMap::new()).inspect(|()| is_settled = true)
         } else {
             Ok(())
         };
         if let Err(error) = outcome {
             tracing::warn!(error = %format!("{error:#}"), "could not follow the addresses of the store's members");
         }
-        next_turn.await;
+        sleep_until(began + pauses.pause()).await;
+        if is_settled {
+            // The machine's lease shows that the store answers.
+            drop(lease.wait_for(Option::is_none).await);
+        }
     }
 }
 

@@ -14,6 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::OptionFuture;
 use http::{Method, Request, StatusCode};
 use swarm_api::decode;
 use swarm_node::Key;
@@ -22,16 +23,16 @@ use swarm_node::wire::UnlockKey;
 use tokio::sync::{Mutex, watch};
 
 use super::Result;
-use super::duties::RETRY_DELAY;
+use super::duties::RETRIES;
 use super::error::status;
+use super::follow::IdlePasses;
 use super::socket::{self, Phase};
 use crate::api::reply::{Reply, empty, json};
 use crate::daemon::Signals;
 use running::{Running, Start};
 
-/// The poll interval for changes that no watch reports: changes of the store's members, and the aging of the
-/// certificate.
-const IDLE_INTERVAL: Duration = Duration::from_secs(5);
+/// How often the node checks the host's address and its own certificate, and tries to start if it does not run.
+const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 struct Daemon {
     directories: Directories,
@@ -99,12 +100,18 @@ impl Daemon {
     async fn maintain(&self) {
         let mut phases = self.phase.subscribe();
         let mut last_error = String::new();
+        let mut idle = None;
+        let mut retries = RETRIES;
         loop {
             let mut slot = self.running.lock().await;
             let changed = slot.as_ref().map(|running| running.node.changed.subscribe());
             let outcome =
                 if slot.is_some() { self.follow(&mut slot).await } else { self.resume(&mut slot).await };
-            let retries = slot.is_some() && (outcome.is_err() || changed.is_none());
+            let must_retry = slot.is_some() && (outcome.is_err() || changed.is_none());
+            if !must_retry {
+                retries.reset();
+            }
+            idle = idle.or_else(|| slot.as_ref().map(|running| IdlePasses::new(&running.node)));
             phases.mark_unchanged();
             drop(slot);
             let error = outcome.err().map(|error| format!("{error:#}")).unwrap_or_default();
@@ -113,9 +120,23 @@ impl Daemon {
             }
             last_error = error;
             tokio::select! {
-                Some(_) = async { Some(changed?.changed().await) } => {}
-                _ = phases.changed() => {}
-                () = tokio::time::sleep(if retries { RETRY_DELAY } else { IDLE_INTERVAL }) => {}
+                Some(_) = async { Some(changed?.changed().await) } => idle = None,
+                _ = phases.changed() => idle = None,
+                () = tokio::time::sleep(retries.pause()), if must_retry => idle = None,
+                Some(()) = OptionFuture::from(idle.as_mut().map(IdlePasses::until_due)) => {}
+                () = self.until_outdated() => idle = None,
+            }
+        }
+    }
+
+    /// Waits until the node does not run, or must adapt to its host.
+    async fn until_outdated(&self) {
+        loop {
+            crate::tick::next(CHECK_INTERVAL).await;
+            let slot = self.running.lock().await;
+            let Some(running) = slot.as_ref() else { return };
+            if !matches!(self.adapted(&running.state).await, Ok(None)) {
+                return;
             }
         }
     }

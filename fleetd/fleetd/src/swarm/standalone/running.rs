@@ -87,6 +87,7 @@ impl Running {
             let error = format.until_newer().await;
             tracing::error!(%error, "node stops working");
         });
+        session.spawn(notice_revocations(Arc::clone(&node)));
         session.tasks.spawn(serve_port(listener, session.api.clone(), ports.subscribe()));
         let written = Default::default();
         Ok(Self { state, unlock_key, directories, config, session, node, kvd, ports, stores, written })
@@ -151,6 +152,17 @@ impl Daemon {
             ports: ports.clone(),
         };
         launcher.start(force_new_cluster).await.map(Some)
+    }
+}
+
+/// Starts a manager's next pass whenever a certificate is revoked, because that pass writes kvd's revocation list.
+async fn notice_revocations(node: Arc<Node>) {
+    let api = &node.membership.api;
+    api.until_not_a_worker().await;
+    let mut revoked = swarm_store::Feed::new(api.registry.client().clone(), api.registry.keys().revoked());
+    loop {
+        revoked.next().await;
+        node.changed.send_replace(());
     }
 }
 

@@ -2,17 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use swarm_api::{Nanos, SECOND, Timestamp};
+use swarm_api::{Nanos, Timestamp};
 
 use super::Pass;
 use crate::{Change, NodeHealth, NodeRecord, State};
-
-const DEFAULT_HEARTBEAT: Nanos = 5 * SECOND;
-/// The grace period that applies with the default heartbeat.
-const DEFAULT_GRACE: Nanos = 2 * SECOND;
-/// The factor by which the grace period grows with the heartbeat period. As in Docker, each extra second of the
-/// heartbeat period adds three seconds of grace.
-const MISSED_HEARTBEATS: Nanos = 3;
 
 /// Tracks the machines that have lost contact. It is not stored, so a new leader restarts the grace period.
 #[derive(Debug)]
@@ -80,9 +73,8 @@ impl Liveness {
     }
 }
 
-/// Returns the grace period between the expiry of a machine's five-second lease and the replacement of its tasks.
+/// Returns the grace period between the expiry of a machine's lease and the replacement of its tasks.
 fn grace(state: &State) -> Nanos {
-    let heartbeat = state.cluster.as_ref().map(|cluster| cluster.spec.dispatcher.heartbeat_period);
-    let excess = heartbeat.filter(|period| *period > 0).map_or(0, |period| period - DEFAULT_HEARTBEAT);
-    excess.saturating_mul(MISSED_HEARTBEATS).saturating_add(DEFAULT_GRACE).max(0)
+    let period = state.cluster.as_ref().map_or(0, |cluster| cluster.spec.dispatcher.heartbeat_period);
+    crate::timeouts::Timeouts::of(period).grace.as_nanos().try_into().unwrap_or(Nanos::MAX)
 }

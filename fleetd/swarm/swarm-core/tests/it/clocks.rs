@@ -69,7 +69,8 @@ fn the_heartbeat_decides_when_a_machine_is_lost() {
     world.create("db", &[]);
     world.run(1);
     world.disconnect("m0");
-    world.run(75);
+    // The machine's lease, which has just expired, took the first 30 of the 82 seconds.
+    world.run(50);
     assert!(swarm_core::admit::nodes::check_removal(&world.state, "m0", false).is_err());
     world.connect("m0");
     world.run(1);
