@@ -35,13 +35,20 @@ pub fn boot(node: &Node) {
 
 /// Writes the files of a cluster whose first nodes are managers.
 pub fn provision(nodes: &[Node], managers: usize) {
-    let authority = Authority::create("cluster", OffsetDateTime::now_utc()).unwrap();
-    nodes.iter().for_each(|node| provision_one(node, &nodes[..managers], &authority));
+    provision_with(nodes, managers, 150);
 }
 
-fn provision_one(node: &Node, managers: &[Node], authority: &Authority) {
-    let id = format!("{:032x}", node.address.to_bits());
-    install(node, &id, &ignition(node, &id, managers, authority));
+/// Writes the files like [`provision`], but with the heartbeat interval of real machines, which is slower.
+pub fn provision_as_shipped(nodes: &[Node], managers: usize) {
+    provision_with(nodes, managers, cluster_core::settings::HEARTBEAT_MS);
+}
+
+fn provision_with(nodes: &[Node], managers: usize, heartbeat_ms: u32) {
+    let authority = Authority::create("cluster", OffsetDateTime::now_utc()).unwrap();
+    for node in nodes {
+        let id = format!("{:032x}", node.address.to_bits());
+        install(node, &id, &ignition(node, &id, &nodes[..managers], &authority, heartbeat_ms));
+    }
 }
 
 /// Writes a machine id, the image's services, and the files and units of an Ignition config.
@@ -85,7 +92,13 @@ pub fn install(node: &Node, id: &str, config: &serde_json::Value) {
     }
 }
 
-fn ignition(node: &Node, id: &str, managers: &[Node], authority: &Authority) -> serde_json::Value {
+fn ignition(
+    node: &Node,
+    id: &str,
+    managers: &[Node],
+    authority: &Authority,
+    heartbeat_ms: u32,
+) -> serde_json::Value {
     let initial_members = managers.iter().map(|it| (it.name.clone(), it.address)).collect();
     let others: Vec<_> = managers.iter().map(|it| it.address).filter(|it| *it != node.address).collect();
     let is_manager = others.len() < managers.len();
@@ -100,7 +113,7 @@ fn ignition(node: &Node, id: &str, managers: &[Node], authority: &Authority) -> 
         address: node.address,
         bootstrap: is_manager.then_some(&Bootstrap::Founders(initial_members)),
         token: "token",
-        heartbeat_ms: 150,
+        heartbeat_ms,
         metadata: &[],
         others: &others,
         ca: &authority.pair().cert,

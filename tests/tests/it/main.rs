@@ -49,6 +49,7 @@ mod server_network;
 mod sleep;
 pub mod software;
 mod sources;
+mod starved;
 mod storage;
 mod store;
 mod swarm;

@@ -12,6 +12,7 @@ mod sleeping;
 mod usage;
 
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
+use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
@@ -30,6 +31,7 @@ const PROJECTS: &str = include_str!("peer/projects.sh");
 
 /// The workloads in a shared directory, each with its number of rounds. The first round runs with empty caches.
 const WORK: [(&str, u32); 4] = [("npm", 1), ("git", 5), ("pytest", 3), ("pgbench", 3)];
+pub(super) const CLUSTER_ROUNDS: NonZeroUsize = NonZeroUsize::new(5).expect("it is not zero");
 /// The time that a machine takes to return the memory that it has freed.
 const SETTLE: Duration = Duration::from_secs(60);
 /// How long idle cost is measured. It equals the interval of the shop's health checks, so that each check runs once.
@@ -42,10 +44,13 @@ pub(super) fn run(json: bool, rest: &[String]) -> Result<()> {
         [] => for_targets()?,
         [word] if word == "shares" => measure(&[Bench::shares])?,
         [word] if word == "shop" => measure(&[Bench::shop])?,
-        [word] if word == "cluster" => cluster_figures()?,
+        [word] if word == "cluster" => cluster_figures(CLUSTER_ROUNDS)?,
+        [word, rounds] if word == "cluster" => {
+            cluster_figures(rounds.parse().context("not a number of rounds")?)?
+        }
         [word] if word == "start" => measure(&[Bench::start])?,
         _ => bail!(
-            "the benchmark takes one argument: `shares`, `shop`, `start` or `cluster`, to measure only that"
+            "the benchmark takes one argument: `shares`, `shop`, `start` or `cluster [ROUNDS]`, to measure only that"
         ),
     };
     if json {
@@ -64,8 +69,8 @@ pub(super) fn for_targets() -> Result<Value> {
     measure(&[Bench::shares, Bench::shop])
 }
 
-pub(super) fn cluster_figures() -> Result<Value> {
-    in_scratch(|dir| cluster::figures(dir, &inputs()?))
+pub(super) fn cluster_figures(rounds: NonZeroUsize) -> Result<Value> {
+    in_scratch(|dir| cluster::figures(dir, &inputs()?, rounds))
 }
 
 pub(super) fn sleep_figures() -> Result<Value> {

@@ -1,5 +1,6 @@
 //! Runs the examples of swarm-tests against the image's daemons. They measure how the routing mesh and a floating
-//! address recover after a machine is killed, and the speed of moves, backups and deployments.
+//! address recover after a machine is killed, and the speed of moves, backups and deployments, and the cost of an idle
+//! cluster.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -38,6 +39,10 @@ fn figures_on_new_disk(mut bench: Command) -> Result<Value> {
 pub(super) fn deploy_figures() -> Result<Value> {
     let mut bench = example("deploy", &programs()?);
     figures_of(bench.arg("--").arg(crate::current_docker::dockerd()?))
+}
+
+pub(super) fn idle_figures() -> Result<Value> {
+    figures_of(&mut example("idle", &programs()?))
 }
 
 /// Builds the daemons, and returns a directory that has each under its own name.

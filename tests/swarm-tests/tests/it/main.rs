@@ -10,6 +10,7 @@ mod failures;
 mod floating;
 mod health;
 mod hosted;
+mod idle;
 mod images;
 mod limits;
 mod membership;

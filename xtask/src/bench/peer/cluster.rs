@@ -1,11 +1,12 @@
-//! Compares swarms of three managers, on our machines and on Debian peers: the time until a service responds, and the
-//! idle cost.
+//! Compares swarms of three managers, on our machines and on Debian peers: the time until a service responds, the
+//! idle cost, and the time until the service responds again after a power cut.
 //!
-//! The clusters run one after the other, because six emulated machines would slow each other down.
+//! The clusters run in turns, because six emulated machines would slow each other down.
 
+use std::num::NonZeroUsize;
 use std::path::Path;
-use std::thread;
 use std::time::Instant;
+use std::{fs, thread};
 
 use anyhow::Result;
 use serde_json::Value;
@@ -13,13 +14,33 @@ use serde_json::Value;
 use super::debian::Debian;
 use super::machine::{Home, Machine as _};
 use super::ours::Ours;
-use super::{compare, idle_cost};
+use super::{compare, idle_cost, median};
 
 const IMPORT: &str = "docker import inputs/busybox.tar localhost/box";
 const ALL_RUN: &str = "test $(docker service ls --format {{.Replicas}}) = 3/3";
+const ANSWERS: &str = "curl -fs -m 5 http://127.0.0.1:$PORT/hostname";
+const AFTER_POWER_CUT: &str = "after a power cut, s";
 
-pub(super) fn figures(dir: &Path, inputs: &Path) -> Result<Value> {
-    Ok(compare(&ours(&dir.join("ours"), inputs)?, &peers(&dir.join("debian"), inputs)?))
+pub(super) fn figures(dir: &Path, inputs: &Path, rounds: NonZeroUsize) -> Result<Value> {
+    let mut samples = [Vec::new(), Vec::new()];
+    for round in 1..=rounds.get() {
+        for (index, (name, measure)) in
+            [("ours", ours as fn(&Path, &Path) -> _), ("debian", peers)].into_iter().enumerate()
+        {
+            let figures = measure(&dir.join(name), inputs)?;
+            eprintln!("    round {round}, {name}: {figures}");
+            samples[index].push(figures);
+            fs::remove_dir_all(dir.join(name))?;
+        }
+    }
+    Ok(compare(&medians(&samples[0]), &medians(&samples[1])))
+}
+
+fn medians(samples: &[Value]) -> Value {
+    let names = samples[0].as_object().into_iter().flat_map(|figures| figures.keys());
+    names
+        .map(|name| (name, median(&Vec::from_iter(samples.iter().filter_map(|it| it[name].as_f64())))))
+        .collect()
 }
 
 fn ours(dir: &Path, inputs: &Path) -> Result<Value> {
@@ -30,7 +51,12 @@ fn ours(dir: &Path, inputs: &Path) -> Result<Value> {
         for name in a b c; do (eval "$(rmachine env --shell sh $name)"; {IMPORT}); done
         rmachine use a"#
     ))?;
-    serve(machines.home(), dir, began)
+    let mut figures = serve(machines.home(), dir, began)?;
+    machines.home().sh("rmachine kill -f a b c 2>&1")?;
+    let began = Instant::now();
+    machines.home().sh("rmachine cluster start --timeout 300 bench 2>&1")?;
+    figures[AFTER_POWER_CUT] = answer(machines.home(), began)?;
+    Ok(figures)
 }
 
 fn peers(dir: &Path, inputs: &Path) -> Result<Value> {
@@ -39,10 +65,7 @@ fn peers(dir: &Path, inputs: &Path) -> Result<Value> {
     };
     let mut nodes = (1..=3).map(node).collect::<Result<Vec<_>>>()?;
     let began = Instant::now();
-    thread::scope(|scope| {
-        let boots = Vec::from_iter(nodes.iter_mut().map(|node| scope.spawn(|| node.create())));
-        boots.into_iter().try_for_each(|boot| boot.join().expect("no boot panics"))
-    })?;
+    boot(&mut nodes, Debian::create)?;
     let first = nodes[0].home();
     first.sh("docker swarm init --advertise-addr 10.77.0.1")?;
     let token = first.sh("docker swarm join-token -q manager")?;
@@ -52,7 +75,25 @@ fn peers(dir: &Path, inputs: &Path) -> Result<Value> {
     for node in &nodes {
         node.home().sh(IMPORT)?;
     }
-    serve(first, dir, began)
+    let mut figures = serve(first, dir, began)?;
+    nodes.iter_mut().try_for_each(Debian::cut_power)?;
+    let began = Instant::now();
+    boot(&mut nodes, Debian::start)?;
+    figures[AFTER_POWER_CUT] = answer(nodes[0].home(), began)?;
+    Ok(figures)
+}
+
+fn boot(nodes: &mut [Debian], how: fn(&mut Debian) -> Result<()>) -> Result<()> {
+    thread::scope(|scope| {
+        let boots = Vec::from_iter(nodes.iter_mut().map(|node| scope.spawn(move || how(node))));
+        boots.into_iter().try_for_each(|boot| boot.join().expect("no boot panics"))
+    })
+}
+
+/// Returns the seconds from `began` until the service responds.
+fn answer(home: &Home, began: Instant) -> Result<Value> {
+    home.sh(&format!("until {ANSWERS}; do sleep 0.5; done"))?;
+    Ok(began.elapsed().as_secs_f64().into())
 }
 
 /// Returns QEMU's flags for a peer's second network card, to which `inputs.sh` gives the address 10.77.0.NUMBER. The
@@ -79,7 +120,7 @@ fn network(number: u8) -> String {
 fn serve(home: &Home, dir: &Path, began: Instant) -> Result<Value> {
     home.sh(&format!(
         "exec 2>&1; docker service create -d --no-resolve-image --replicas 3 -p $PORT:80 localhost/box /busybox httpd -f -h /etc
-        until curl -fs -m 5 http://127.0.0.1:$PORT/hostname && {ALL_RUN}; do sleep 0.5; done"
+        until {ANSWERS} && {ALL_RUN}; do sleep 0.5; done"
     ))?;
     let took = began.elapsed();
     let mut figures = idle_cost(dir)?;

@@ -59,6 +59,12 @@ impl Debian {
         Self { qemu_flags, ..self }
     }
 
+    /// Kills the guest's QEMU.
+    pub(super) fn cut_power(&mut self) -> Result<()> {
+        self.running = None;
+        self.home.sh("rm -f share.sock* console.log").map(drop)
+    }
+
     fn spawn(&self, script: &str) -> Result<KillOnDrop> {
         let mut shell = self.home.command("sh");
         shell.args(["-ec", script]).env("ENGINE_PORT", self.engine_port.to_string());
