@@ -35,6 +35,7 @@ mod scheduler;
 mod session;
 mod sign_off;
 mod signer;
+mod slowness;
 mod swarm;
 mod tick;
 mod units;

@@ -7,6 +7,9 @@ use backoff::Backoff;
 use fleet_registry::{MachineRecord, Registry, RegistryError};
 use kv_client::LeaseKeeper;
 use tokio::sync::watch;
+use tokio::time::Instant;
+
+use crate::slowness::{Loss, Losses};
 
 /// The current lease, or `None` while the store does not answer.
 pub type LeaseView = watch::Receiver<Option<Arc<LeaseKeeper>>>;
@@ -22,10 +25,23 @@ const TWIN_PAUSE: Duration = Duration::from_secs(1);
 pub async fn keep(
     registry: Registry,
     id: String,
-    mut record: watch::Receiver<MachineRecord>,
+    record: watch::Receiver<MachineRecord>,
     ttl: Duration,
     lease_out: watch::Sender<Option<Arc<LeaseKeeper>>>,
 ) {
+    keep_and_report(&registry, &id, record, ttl, &lease_out, &watch::Sender::default()).await;
+}
+
+/// Keeps the machine registered like [`keep`], and sets `is_slow` when `ttl` proves too short for the cluster.
+pub(crate) async fn keep_and_report(
+    registry: &Registry,
+    id: &str,
+    mut record: watch::Receiver<MachineRecord>,
+    ttl: Duration,
+    lease_out: &watch::Sender<Option<Arc<LeaseKeeper>>>,
+    is_slow: &watch::Sender<bool>,
+) {
+    let mut losses = Losses::default();
     let mut retries = RETRIES;
     loop {
         let lease = match registry.machine_lease(ttl).await {
@@ -37,7 +53,16 @@ pub async fn keep(
                 continue;
             }
         };
-        let pause = hold(&registry, &id, &mut record, &lease, &lease_out).await;
+        let granted = Instant::now();
+        let pause = hold(registry, id, &mut record, &lease, lease_out).await;
+        let was_registered = lease_out.borrow().as_ref().is_some_and(|known| known.id() == lease.id());
+        let age = granted.elapsed();
+        let is_late = !was_registered && age >= ttl / 2;
+        if (was_registered || is_late)
+            && losses.add(if is_late { Loss::Unregistered } else { Loss::Expired(age) })
+        {
+            is_slow.send_replace(true);
+        }
         if lease_out.send_if_modified(|known| known.take().is_some()) {
             retries.reset();
         }

@@ -76,7 +76,7 @@ pub(crate) struct Machine {
 /// Schedules units like [`run`]. With a `node`, it also reconciles the swarm's tasks and images.
 pub(crate) async fn campaign(
     registry: Registry,
-    Machine { id: machine, ttl: machine_ttl, lease }: Machine,
+    Machine { id: machine, ttl: mut machine_ttl, lease }: Machine,
     interval: Duration,
     metrics: Arc<Metrics>,
     node: Option<Arc<Node>>,
@@ -107,7 +107,15 @@ pub(crate) async fn campaign(
                     duties.spawn(Arc::clone(node).keep_images());
                     duties.spawn(Arc::clone(node).lead_duties());
                 }
-                let ended = schedule(&registry, &lead, interval, troubled + grace, &metrics, swarm).await;
+                // The leadership must go on expiring before a machine's lease does.
+                let is_too_long = async {
+                    drop(machine_ttl.wait_for(|it| longer_lead_ttl(ttl, *it) < ttl).await.ok()?);
+                    Some(())
+                };
+                let ended = tokio::select! {
+                    ended = schedule(&registry, &lead, interval, troubled + grace, &metrics, swarm) => ended,
+                    Some(()) = is_too_long => Ok(()),
+                };
                 drop(duties);
                 if began.elapsed() > SUCCESSFUL_LEAD {
                     retries.reset();
@@ -126,7 +134,7 @@ pub(crate) async fn campaign(
                 tracing::debug!(machine = %machine, error = &error as &dyn std::error::Error, "no lead yet");
             }
         }
-        ttl = longer_lead_ttl(ttl, grace);
+        ttl = longer_lead_ttl(ttl, *machine_ttl.borrow());
         tokio::time::sleep(retries.pause()).await;
     }
 }

@@ -18,7 +18,7 @@ use crate::faults::{self, Faults};
 use crate::metrics::Metrics;
 use crate::neighbours::Neighbours;
 use crate::units::Units;
-use crate::{member, operations, revoked, scheduler, swarm, tick, upgrade};
+use crate::{member, operations, revoked, scheduler, slowness, swarm, tick, upgrade};
 
 const TRIM_INTERVAL: Duration = Duration::from_secs(5);
 /// The CPU time after which a trim is worthwhile. An idle daemon would only have to fault the same pages in again.
@@ -34,7 +34,7 @@ pub(crate) struct Session {
     pub(crate) record: watch::Sender<MachineRecord>,
     pub(crate) node: Option<Arc<swarm::Node>>,
     pub(crate) lease: member::LeaseView,
-    /// The TTL of the machine's lease: its own `agent_ttl`, or the cluster's if that is longer.
+    /// The TTL of the machine's lease: its own `agent_ttl`, unless [`slowness`] has lengthened it.
     ttl: watch::Receiver<Duration>,
     /// The tasks that start units and containers. They are stopped first, because deregistering the machine still needs
     /// the other tasks.
@@ -60,10 +60,14 @@ impl Session {
         let (lease_in, lease) = watch::channel(None);
         let (ttl_in, ttl) = watch::channel(config.agent_ttl);
         let mut session = Self { api, registry, record, node, lease, ttl, agents: JoinSet::new(), tasks };
+        let (period_in, period) = watch::channel(0);
         if let Some(node) = session.node.clone() {
-            session.spawn(node.follow_timeouts(ttl_in));
+            session.spawn(node.follow_heartbeat_period(period_in));
         }
-        session.start_registration(config, lease_in);
+        let is_slow = watch::Sender::new(false);
+        let inputs = slowness::Inputs { own_ttl: config.agent_ttl, period, is_slow: is_slow.clone() };
+        session.tasks.spawn(slowness::adjust(client.clone(), inputs, ttl_in));
+        session.start_registration(config, lease_in, is_slow);
         session.start_agents(config, &metrics)?;
         session.tasks.spawn(session.api.recorder.clone().run());
         if session.api.identity().is_some() {
@@ -127,6 +131,7 @@ impl Session {
         &mut self,
         config: &Config,
         lease: watch::Sender<Option<Arc<kv_client::LeaseKeeper>>>,
+        is_slow: watch::Sender<bool>,
     ) {
         let faults = self.api.checks.faults.subscribe();
         let registry = self.registry.clone();
@@ -140,7 +145,7 @@ impl Session {
                     let present = *ttl.borrow_and_update();
                     // After a change, the previous lease is renewed until the machine is registered under the next one.
                     tokio::select! {
-                        () = member::keep(registry.clone(), id.clone(), record.clone(), present, lease.clone()) => {}
+                        () = member::keep_and_report(&registry, &id, record.clone(), present, &lease, &is_slow) => {}
                         Ok(()) = ttl.changed() => {}
                     }
                 }

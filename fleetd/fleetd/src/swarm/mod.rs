@@ -45,13 +45,12 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use cluster_core::{Kind, Role};
 use fleet_join::MemberRole;
 use swarm_api::{Availability, Swarm};
 use swarm_control::Control;
-use swarm_core::timeouts::Timeouts;
 use tokio::sync::{OnceCell, watch};
 
 use crate::api::Api;
@@ -158,27 +157,18 @@ impl Node {
         }
     }
 
-    /// Applies the cluster's timeouts until it is cancelled. `ttl` begins as the machine's own `agent_ttl`.
-    pub(crate) async fn follow_timeouts(self: Arc<Self>, ttl: watch::Sender<Duration>) {
-        let own = *ttl.borrow();
-        let cluster = &self.membership.cluster;
+    /// Copies the cluster's heartbeat period into `period`, until it is cancelled.
+    pub(crate) async fn follow_heartbeat_period(self: Arc<Self>, period: watch::Sender<i64>) {
         let mut changed = self.changed.subscribe();
         let mut retries = duties::RETRIES;
         loop {
-            let Ok(timeouts) = cluster.heartbeat_period().await.map(Timeouts::of) else {
+            if let Ok(stored) = self.membership.cluster.heartbeat_period().await {
+                retries.reset();
+                period.send_replace(stored);
+                let _ = changed.changed().await;
+            } else {
                 tokio::time::sleep(retries.pause()).await;
-                continue;
-            };
-            retries.reset();
-            // With the default period, a machine's own request timeout applies, however short it is.
-            let is_default = timeouts.lease == Timeouts::of(0).lease;
-            cluster.client().allow_requests(if is_default { Duration::ZERO } else { timeouts.request });
-            let lease = own.max(timeouts.lease);
-            if lease != *ttl.borrow() {
-                tracing::info!(seconds = lease.as_secs(), "the machine's lease changes its length");
-                ttl.send_replace(lease);
             }
-            let _ = changed.changed().await;
         }
     }
 
