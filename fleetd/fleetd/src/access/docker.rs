@@ -1,6 +1,6 @@
 //! Checks each Docker API request against the user's role, and records changes and denied requests in the audit log.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -8,8 +8,6 @@ use access_core::deploy::{self, Surroundings};
 use access_core::stacks::Scope;
 use access_core::{Role as UserRole, change, images, redact, table};
 use engine_client::Request;
-use fleet_registry::StoredUnit;
-use fleet_unit::UnitName;
 use serde_json::{Value, json};
 use swarm_api::{ApiError, MountType, NetworkSpec, SecretSpec, ServiceSpec};
 use swarm_core::FileKind;
@@ -20,6 +18,7 @@ use tokio::time::timeout;
 
 use super::audit::Pending;
 use super::stacks;
+use crate::api::secrets::{UNITS_LABEL, is_for_units};
 use crate::api::{Api, Role};
 use crate::swarm::Node;
 
@@ -223,15 +222,13 @@ impl Person {
                 let id = self.confine_service(request, scope, Some(name)).await?;
                 request.path = format!("/services/{id}");
             }
-            ("POST", ["secrets", "create"]) if scope.is_none() => {
-                let spec: SecretSpec = swarm_api::decode(&request.body)?;
-                self.units().await?.check(&spec.name)?;
-                request.set_json(json!(spec).to_string());
+            ("POST", ["secrets", "create"]) => check_new_secret(request)?,
+            ("POST", ["secrets", term, "update"]) => {
+                check_new_secret(request)?;
+                request.path = format!("/secrets/{}/update", self.changeable_secret(term).await?);
             }
-            ("DELETE", ["secrets", term]) if scope.is_none() => {
-                let secret = control.read(|state| find::file(state, FileKind::Secret, term).cloned()).await?;
-                self.units().await?.check(&secret.spec.name)?;
-                request.path = format!("/secrets/{}", secret.id);
+            ("DELETE", ["secrets", term]) => {
+                request.path = format!("/secrets/{}", self.changeable_secret(term).await?);
             }
             ("POST", ["networks", "create"]) => {
                 let spec: NetworkSpec = swarm_api::decode(&request.body)?;
@@ -262,10 +259,8 @@ impl Person {
             if has_spec { swarm_api::decode(&request.body)? } else { ServiceSpec::default() };
         let rolls_back = rolls_back(request);
         let mut cluster = Surroundings::default();
-        let mut units = Units::default();
         if scope.is_none() {
             self.survey_machines(&mut cluster, &spec).await?;
-            units = self.units().await?;
         }
         let check = |state: &State| -> Result<String, ApiError> {
             resolve_networks(state, &mut spec)?;
@@ -279,9 +274,6 @@ impl Person {
                 cluster.overlays = overlays(state);
             } else {
                 survey(&mut cluster, state);
-                let of_units =
-                    state.secrets.values().filter(|secret| units.check(&secret.spec.name).is_err());
-                cluster.protect_secrets(of_units.map(|secret| secret.id.clone()));
             }
             if let Some(scope) = scope {
                 let wanted = has_spec.then_some(&spec).into_iter().chain(restored);
@@ -301,10 +293,12 @@ impl Person {
         Ok(id)
     }
 
-    async fn units(&self) -> Result<Units, ApiError> {
-        let snapshot =
-            self.api.registry.snapshot().await.map_err(|error| ApiError::new(503, error.to_string()))?;
-        Ok(Units(snapshot.units))
+    /// Returns the id of a secret, unless it is for units.
+    async fn changeable_secret(&self, term: &str) -> Result<String, ApiError> {
+        let secret =
+            self.node.control.read(|state| find::file(state, FileKind::Secret, term).cloned()).await?;
+        check_not_for_units(&secret.spec)?;
+        Ok(secret.id)
     }
 
     /// Fills `cluster` with the machines' volumes and ports, as far as they may matter for `spec`.
@@ -328,19 +322,18 @@ impl Person {
     }
 }
 
-/// The cluster's units, whose secrets only administrators may use and replace.
-#[derive(Default)]
-struct Units(BTreeMap<UnitName, StoredUnit>);
+fn check_new_secret(request: &mut Request) -> Result<(), ApiError> {
+    let spec: SecretSpec = swarm_api::decode(&request.body)?;
+    check_not_for_units(&spec)?;
+    request.set_json(json!(spec).to_string());
+    Ok(())
+}
 
-impl Units {
-    fn check(&self, secret: &str) -> Result<(), ApiError> {
-        match self.0.iter().find(|(name, unit)| unit.options.may_name_secret(name, secret)) {
-            Some((name, _)) => {
-                Err(needs_admin(format!("changes of the secret {secret}, which {name} names")))
-            }
-            None => Ok(()),
-        }
+fn check_not_for_units(spec: &SecretSpec) -> Result<(), ApiError> {
+    if is_for_units(spec) {
+        return Err(needs_admin(format!("changes of a secret with the label {UNITS_LABEL}")));
     }
+    Ok(())
 }
 
 /// Replaces the names of a spec's networks with their ids.
@@ -352,10 +345,13 @@ pub(super) fn resolve_networks(state: &State, spec: &mut ServiceSpec) -> Result<
 }
 
 /// Fills `cluster` with the swarm's overlay networks, and with the volumes and secrets that the role `deploy` may not
-/// use. Those are the volumes and secrets of every service that has access to a host, or would have it after a rollback.
+/// use. Those are the volumes and secrets of every service that has access to a host, or would have it after a rollback,
+/// and the secrets of units.
 pub(crate) fn survey(cluster: &mut Surroundings, state: &State) {
     cluster.overlays = overlays(state);
+    let of_units = state.secrets.values().filter(|secret| is_for_units(&secret.spec));
     cluster.protect(specs(state));
+    cluster.protect_secrets(of_units.map(|secret| secret.id.clone()));
 }
 
 pub(super) fn overlays(state: &State) -> BTreeSet<String> {

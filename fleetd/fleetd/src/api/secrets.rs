@@ -3,6 +3,9 @@
 //!
 //! Units run as root, so they are not separated from each other on one machine. Workers cannot submit units while the
 //! swarm has secrets, and a unit that a worker submitted earlier gets none.
+//!
+//! A secret for units carries a label that only administrators can set. It is therefore protected from its creation
+//! on, also while no unit names it, and no other user can have chosen its value.
 
 use bytes::Bytes;
 use fleet_core::{MachineId, runs_global};
@@ -10,11 +13,19 @@ use fleet_registry::Snapshot;
 use fleet_unit::{TargetState, UnitName};
 use http::StatusCode;
 use http_body_util::{BodyExt as _, Full};
+use swarm_api::SecretSpec;
 
 use super::Api;
 use super::api_error::{ApiError, api_error};
 use super::reply::{Reply, with_body};
 use crate::view::View;
+
+/// The label of the secrets that units may fetch.
+pub(crate) const UNITS_LABEL: &str = "rmachine.units";
+
+pub(crate) fn is_for_units(spec: &SecretSpec) -> bool {
+    spec.labels.get(UNITS_LABEL).is_some_and(|value| value == "true")
+}
 
 impl Api {
     /// Serves `GET secrets/NAME`, for programs on this machine.

@@ -32,7 +32,7 @@ use super::socket::NOT_A_MANAGER;
 use super::{Membership, Node, Result};
 use crate::api::peer::{Body, PeerRequest};
 use crate::api::reply::{Reply, empty, json};
-use crate::api::secrets::content;
+use crate::api::secrets::{UNITS_LABEL, content, is_for_units};
 
 /// The path prefix of calls between nodes.
 pub(crate) const PEER_PATH: &str = "/swarm-node/";
@@ -109,6 +109,13 @@ impl Node {
     async fn unit_secret(&self, machine: &str, name: &str) -> Result<Bytes> {
         if let Some(reason) = self.membership.api.refusal_of_secret(machine, name).await? {
             bail!(status(403, reason));
+        }
+        let is_unlabelled = |state: &swarm_core::State| {
+            Ok(state.secrets.values().any(|secret| secret.spec.name == name && !is_for_units(&secret.spec)))
+        };
+        if self.control.read(is_unlabelled).await? {
+            let hint = format!("an administrator must create it with `--label {UNITS_LABEL}=true`");
+            bail!(status(403, format!("secret {name} is not for units: {hint}")));
         }
         Ok(self.control.secret_named(name).await?)
     }

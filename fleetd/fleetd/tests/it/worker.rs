@@ -71,8 +71,12 @@ fn cluster(machines: usize, text: &str) -> Option<(World, tempfile::TempDir)> {
 }
 
 fn create_secret(world: &World) -> fleet_testbed::Answer {
-    let secret = json!({ "Name": "password", "Data": "eA==" }).to_string();
-    fleet_testbed::call(&world.any().dir.join("cluster.sock"), "POST", "/secrets/create", &[], &secret)
+    post_secret(world, &json!({ "Name": "password", "Data": "eA==", "Labels": { "rmachine.units": "true" } }))
+}
+
+fn post_secret(world: &World, secret: &serde_json::Value) -> fleet_testbed::Answer {
+    let socket = world.any().dir.join("cluster.sock");
+    fleet_testbed::call(&socket, "POST", "/secrets/create", &[], &secret.to_string())
 }
 
 #[test]
@@ -105,8 +109,9 @@ fn a_worker_runs_its_units_and_leaves_the_cluster_to_managers() {
     }
 
     let naming = |section: &str| {
-        let unit =
-            format!("[Service]\nExecStart=/bin/sleep infinity\n[X-Fleet]\nSecret=password\n{section}\n");
+        let unit = format!(
+            "[Service]\nExecStart=/bin/sleep infinity\n[X-Fleet]\nSecret=password plain\n{section}\n"
+        );
         json!({ "desiredState": "launched", "options": options(&unit) }).to_string()
     };
     let marked = naming("MachineID=m3\nMachineMetadata=rmachine.role==worker");
@@ -127,6 +132,8 @@ fn a_worker_runs_its_units_and_leaves_the_cluster_to_managers() {
     eventually("the unit's worker gets the secret", SOON, || equal!(readers(), [403, 200, 403]));
     assert_eq!(worker.call("GET", "/secrets/password", "").body, "x");
     assert_eq!(worker.call("GET", "/secrets/other", "").status, 403);
+    assert_eq!(post_secret(&world, &json!({ "Name": "plain", "Data": "eA==" })).status, 201);
+    assert!(worker.call("GET", "/secrets/plain", "").message().contains("is not for units"));
     let global = naming("Global=true\nMachineMetadata=rmachine.role=manager");
     assert_eq!(manager.put_json("/units/global.service", &global).status, 201);
     assert_eq!(manager.call("DELETE", "/units/own.service", "").status, 204);

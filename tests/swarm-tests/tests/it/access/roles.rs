@@ -150,12 +150,9 @@ fn a_deployer_shares_nothing_with_a_host(team: &Team, ci: &User<'_>) {
         "echo a | docker secret create api-key -; docker {CREATE} --name tool {BIND} --secret api-key busybox"
     ));
     team.manager.must("docker service update -d --secret-rm api-key tool");
-    team.manager.must(
-        r"echo b | docker secret create of-1 -
-          printf '[Service]\nExecStart=/bin/true\n[X-Fleet]\nSecret=of-%%i\n' >reader@.service; fleetctl submit reader@.service",
-    );
-    for command in ["secret rm of-1", "secret create of-2 /etc/passwd"] {
-        ci.refuses(&format!("{DOCKER} {command}"), "which reader@.service names");
+    team.manager.must("echo b | docker secret create -l rmachine.units=true of-1 -");
+    for command in ["secret rm of-1", "secret create -l rmachine.units=true of-2 /etc/passwd"] {
+        ci.refuses(&format!("{DOCKER} {command}"), "a secret with the label rmachine.units");
     }
     let anonymous = team.manager.must("docker volume create");
     team.worker.must("setsid -f busybox nc -l -p 2222 >>log 2>&1");
