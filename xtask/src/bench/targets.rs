@@ -103,7 +103,8 @@ mod tests {
     #[test]
     fn a_figure_is_met_missed_not_run_or_only_reported() {
         let text = Table::read().unwrap().text(|part| match part {
-            Part::Machine => json!({ "ls_500_ms": 55, "ls_50_ms": 5, "image_mb": 52.5, "create_s": 1 }),
+            Part::Machine => json!({ "ls_500_ms": 55, "ls_50_ms": 5, "image_mb": 52.5 }),
+            Part::Shell => json!({ "start": { "ours": 1 } }),
             Part::Mesh => json!({ "failing_s": 2, "minutes": 1 }),
             _ => Value::Null,
         });
@@ -111,7 +112,7 @@ mod tests {
         assert!(line("`rmachine ls`").ends_with("11.0     <= 10  MISSED"), "{text}");
         assert!(line("image (").ends_with(" 52.5"), "{text}");
         assert!(line("requests fail").ends_with("2.00      <= 2  met"), "{text}");
-        assert!(line("`rmachine create`").ends_with("not run"), "{text}");
+        assert!(line("start of the shell").ends_with("not run"), "{text}");
         assert!(line("demo").ends_with("-      <= 9  not run"), "{text}");
     }
 }
