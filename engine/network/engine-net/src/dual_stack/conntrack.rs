@@ -99,9 +99,11 @@ fn forget_where(
         if let (Some((client, called)), Some((server, _))) =
             (direction(original, protocol), direction(reply, protocol))
         {
+            // The entry is named by its reply direction, which contains the server. By the time of the deletion, the
+            // client may have used its port again, and the original direction would name that new connection.
             let mut message = Message::new(DELETE, 0, &header, "forget a connection");
-            message.nest(ORIGINAL, |inner| {
-                inner.raw(original);
+            message.nest(REPLY, |inner| {
+                inner.raw(reply);
             });
             if let Some(zone) = find(ZONE) {
                 message.attribute(ZONE, zone);

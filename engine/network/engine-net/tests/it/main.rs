@@ -161,22 +161,32 @@ async fn a_udp_client_that_keeps_sending_follows_the_port() {
     let is_stale = |connection: &conntrack::Connection| {
         connection.called.port() == 8080 && firewall.leads(connection.called) != Some(connection.server)
     };
-    let mut known = Vec::new();
+    let forget_stale = || {
+        let mut known = Vec::new();
+        conntrack::forget(false, |connection| {
+            known.push(*connection);
+            is_stale(connection)
+        })
+        .unwrap();
+        known.into_iter().find(|connection| connection.called.port() == 8080).map(|it| (it.client, it.server))
+    };
+    // The client moves on while another deletion is between its listing and its request. That deletion must not hit the
+    // new connection, which comes from the same port.
     conntrack::forget(false, |connection| {
-        known.push(*connection);
-        is_stale(connection)
-    })
-    .unwrap();
-    let ours = known.iter().find(|connection| connection.called.port() == 8080).unwrap();
-    assert_eq!((ours.client.ip(), ours.server.ip()), (WORLD.into(), old.address.into()));
-    client.send_to(b"two", (rig::HOST, 8080)).unwrap();
-    let length = at_new.recv(&mut buffer).expect("the same client reaches the second");
-    assert_eq!(&buffer[..length], b"two");
-    conntrack::forget(false, |connection| {
-        assert!(!is_stale(connection), "{connection:?}");
+        if !is_stale(connection) {
+            return false;
+        }
+        let (from, to) = forget_stale().unwrap();
+        assert_eq!((from.ip(), to.ip()), (WORLD.into(), old.address.into()));
+        client.send_to(b"two", (rig::HOST, 8080)).unwrap();
         true
     })
     .unwrap();
+    let length = at_new.recv(&mut buffer).expect("the same client reaches the second");
+    assert_eq!(&buffer[..length], b"two");
+    let (_, server) = forget_stale().expect("the new connection is still tracked");
+    assert_eq!(server.ip(), IpAddr::from(new.address));
+    conntrack::forget(false, |_| true).unwrap();
     conntrack::forget(false, |_| true).expect("nothing left is no error");
     firewall.remove().unwrap();
 }
