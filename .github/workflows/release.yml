@@ -1,4 +1,4 @@
-# Publishes a tag that passes the tests. All logic is in xtask; see docs/guides/releasing.md.
+# Publishes a tag that passes the tests. All logic is in xtask; see docs/contributing/releasing.md.
 name: release
 
 on:

@@ -1,4 +1,4 @@
-# What .ci/run does, on GitHub. All logic is in xtask; see docs/guides/releasing.md.
+# What .ci/run does, on GitHub. All logic is in xtask; see docs/contributing/releasing.md.
 name: test
 
 on:

@@ -22,7 +22,7 @@ pub(crate) fn check(files: &BTreeMap<String, Vec<u8>>) -> io::Result<()> {
         if let Some((component, own, minimum)) = program.revoked_by(&LEVEL) {
             return Err(io::Error::other(format!(
                 "{name} has generation {own} of `{component}`, and Secure Boot may require {minimum}; \
-                 build the release with a newer boot loader, as docs/guides/security-fixes.md explains"
+                 build the release with a newer boot loader, as docs/contributing/security-fixes.md explains"
             )));
         }
     }

@@ -13,7 +13,7 @@ use crate::workspace::Workspace;
 
 /// The name of the package and program that generate the manual's pages.
 pub(crate) const MANUAL_PAGES: &str = "manual-pages";
-const CRATES: &str = "docs/reference/crates.md";
+const CRATES: &str = "docs/contributing/crates.md";
 
 /// Flags of `docs`.
 #[derive(clap::Args)]

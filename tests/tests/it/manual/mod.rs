@@ -54,7 +54,7 @@ fn the_tests_that_invariants_name_exist() -> Result<()> {
     grep.args(["-rhE", "-A3", "--include=*.rs", "--exclude-dir=target", r"#\[(tokio::)?test"]);
     grep.args(["engine", "fleetd", "hostos", "kv", "machine", "tests"]).current_dir(&checkout);
     let tests = ran(&mut grep)?.stdout_if_ok("grep")?;
-    for page in ["ARCHITECTURE.md", "docs/reference/invariants.md"] {
+    for page in ["ARCHITECTURE.md", "docs/contributing/invariants.md"] {
         let text = std::fs::read_to_string(checkout.join(page))?;
         let tables = text.split("\n\n").filter(|paragraph| paragraph.starts_with("| invariant |"));
         let cells = tables.flat_map(str::lines).filter_map(|row| row.strip_suffix("` |")?.rsplit_once("| `"));
