@@ -1,4 +1,4 @@
-//! A standalone swarm is restored from a copy of a manager's directory, as docs/guides/swarm-nodes.md describes.
+//! A standalone swarm is restored from a copy of a manager's directory, as docs/guides/backups.md describes.
 
 use swarm_tests::Lab;
 
