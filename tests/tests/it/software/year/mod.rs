@@ -1,5 +1,5 @@
 //! Simulates a year of operation in an hour. A cluster created by the previous release goes through the [`events`] of
-//! docs/guides/maintenance.md while running a workload.
+//! docs/start/bad-day.md and of the guides on upgrades, keys and backups while running a workload.
 
 mod events;
 mod expiry;
