@@ -15,7 +15,7 @@ use crate::config::Config;
 use crate::credentials::{self, Credentials};
 use crate::{AmazonEc2, xml};
 
-pub(crate) const IAM_HINT: &str = "docs/guides/cloud-drivers.md lists the IAM actions that the driver needs";
+pub(crate) const IAM_HINT: &str = "docs/reference/providers.md lists the IAM actions that the driver needs";
 
 /// One action with its parameters.
 #[derive(Clone)]

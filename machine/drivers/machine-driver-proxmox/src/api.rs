@@ -170,9 +170,9 @@ fn error(path: &str, response: &Response) -> ApiError {
         500 if response.reason != "Internal Server Error" => classify(response.describe(&response.reason)),
         401 => response.error("", "check the token's id and secret"),
         403 if path.contains("/config") => {
-            response.error("", "the token must be allowed to set tags: see docs/guides/cloud-drivers.md")
+            response.error("", "the token must be allowed to set tags: see docs/reference/providers.md")
         }
-        403 => response.error("", "docs/guides/cloud-drivers.md lists the privileges that the token needs"),
+        403 => response.error("", "docs/reference/providers.md lists the privileges that the token needs"),
         _ => response.error(&fields.join("; "), ""),
     }
 }

@@ -15,7 +15,7 @@ pub(super) fn check(findings: &mut Findings, config: &Config) {
         }
         let Some(text) = text(file) else { continue };
         if let Err(error) = iptables_rules::parse(&text, unit.starts_with("ip6"), &|name| name.to_owned()) {
-            let hint = "docs/guides/host-network.md lists the supported matches and targets";
+            let hint = "docs/reference/server-network.md lists the supported matches and targets";
             findings.error_with(format!("$.storage.files.{index}"), format!("{}:{error}", file.path), hint);
         }
     }

@@ -1,5 +1,5 @@
 //! Supports drivers written in any language, as programs named `rmachine-driver-NAME`. The protocol is described in
-//! `docs/guides/writing-drivers.md`.
+//! `docs/reference/driver-protocol.md`.
 
 mod client;
 
