@@ -208,7 +208,7 @@ impl Daemon {
             daemon.make_firewall();
         }
         daemon.clone().guard_firewall();
-        daemon.clone().watch_backends();
+        daemon.clone().watch_backends().context("could not start the thread that pings other nodes")?;
         daemon.clone().forget_stale_connections();
         daemon.clone().sweep_volumes();
         Ok(daemon)

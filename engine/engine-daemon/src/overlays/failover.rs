@@ -2,35 +2,40 @@
 //! DNS.
 
 use std::collections::BTreeSet;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::time::Duration;
+use std::{io, thread};
 
 use engine_node_api::NetworkErrors;
+use tokio::runtime::Handle;
 
 use super::{Kernel, lock};
-use crate::{Daemon, blocking};
+use crate::Daemon;
 
 /// The pause between two rounds of pings.
 const PAUSE: Duration = Duration::from_millis(250);
 
 impl Daemon {
     /// Monitors backends until the process exits. Sleeps while no service spans several machines.
-    pub(crate) fn watch_backends(self: Arc<Self>) {
-        tokio::spawn(async move {
+    ///
+    /// This has its own thread, so that a round wakes one thread once. A task would also wake the runtime's workers.
+    pub(crate) fn watch_backends(self: Arc<Self>) -> io::Result<()> {
+        let runtime = Handle::current();
+        let watch = move || {
+            let _context = runtime.enter();
             let mut changes = self.networks.overlays.applied.subscribe();
             loop {
-                if changes.borrow_and_update().is_some() {
-                    let daemon = self.clone();
-                    if blocking(move || Ok(daemon.probe_backends())).await.unwrap_or(true) {
-                        tokio::time::sleep(PAUSE).await;
-                        continue;
-                    }
-                }
-                if changes.changed().await.is_err() {
+                let is_in_swarm = changes.borrow_and_update().is_some();
+                // A round that panics must not end the monitoring.
+                if is_in_swarm && catch_unwind(AssertUnwindSafe(|| self.probe_backends())).unwrap_or(true) {
+                    thread::sleep(PAUSE);
+                } else if runtime.block_on(changes.changed()).is_err() {
                     return;
                 }
             }
-        });
+        };
+        thread::Builder::new().name("backends".into()).spawn(watch).map(drop)
     }
 
     /// Runs one round of pings, and returns whether another round is needed. Blocking.
