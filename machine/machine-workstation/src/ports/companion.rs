@@ -27,12 +27,12 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{UnixListener, UnixStream};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
-use tokio::time::{sleep, timeout};
+use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
 
 use super::claims::{self, Claim};
-use super::engine::{Change, Engine, follow};
+use super::engine::{Change, Engine, Published, follow};
 use super::services::{self, ApiServer};
-use super::table::Table;
+use super::table::{Table, has_free_number};
 use super::tunnel::Login;
 use super::watch::engine_starts;
 use super::{OWN, Request, SOCKET, agent, lan, taken};
@@ -41,6 +41,9 @@ use super::{OWN, Request, SOCKET, agent, lan, taken};
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long to wait for the engine's first report of published ports.
 const SETTLE: Duration = Duration::from_secs(3);
+/// How often a member checks whether it can take a port of the routing mesh over from a member that has stopped. No
+/// event reports that a port has become free.
+const TAKEOVER_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Runs the companion of a machine, unless a companion is already running.
 pub fn run(context: &Context, name: &MachineName) -> Result<ExitCode, Failure> {
@@ -138,6 +141,8 @@ impl State {
                 None => while starts.changed().await.is_ok() {},
             }
         };
+        let mut takeover = interval(TAKEOVER_INTERVAL);
+        takeover.set_missed_tick_behavior(MissedTickBehavior::Delay);
         tokio::pin!(follower, agent, services, deadline);
         self.update().await;
         loop {
@@ -149,6 +154,11 @@ impl State {
                     self.services = service_ports.borrow().clone();
                     self.services.retain(|(port, only_at), _| only_at.is_some() || !OWN.contains(&port.port));
                     self.update().await;
+                }
+                _ = takeover.tick(), if self.table.displaced().next().is_some() => {
+                    if self.table.displaced().any(has_free_number) {
+                        self.update().await;
+                    }
                 }
                 () = &mut deadline, if !is_settled => is_settled = true,
                 Some(change) = changes.recv() => {
@@ -256,7 +266,10 @@ impl State {
     async fn refresh(&mut self) {
         let Some(engine) = &self.engine else { return };
         match engine.published().await {
-            Ok(ports) => self.running = Some(ports),
+            Ok(Published { containers, mesh }) => {
+                self.table.mesh = mesh.keys().map(|(port, _)| *port).collect();
+                self.running = Some(containers.into_iter().chain(mesh).collect());
+            }
             Err(error) => tracing::debug!(error = chain(&error), "the engine does not list its containers"),
         }
     }

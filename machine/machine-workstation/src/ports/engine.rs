@@ -70,6 +70,12 @@ pub(super) struct Answer {
     pub(super) taken: Vec<u16>,
 }
 
+/// The ports that a machine publishes.
+pub(super) struct Published {
+    pub(super) containers: Bindings,
+    pub(super) mesh: Bindings,
+}
+
 /// Connections to an engine.
 #[derive(Clone, Debug)]
 pub(super) struct Engine {
@@ -85,14 +91,14 @@ impl Engine {
     }
 
     /// Returns the ports that running containers and swarm services publish.
-    pub(super) async fn published(&self) -> Result<Bindings, Error> {
-        let mut ports = bindings_of_list(&self.json(Request::get("/containers/json")).await?);
-        match self.json(Request::get("/_node/ports")).await {
+    pub(super) async fn published(&self) -> Result<Published, Error> {
+        let containers = bindings_of_list(&self.json(Request::get("/containers/json")).await?);
+        let mesh = match self.json(Request::get("/_node/ports")).await {
             // An engine of an earlier release lacks this endpoint.
-            Err(Error::Status(..)) => {}
-            ingress => ports.extend(bindings_of_ingress(&ingress?)),
-        }
-        Ok(ports)
+            Err(Error::Status(..)) => Bindings::new(),
+            ingress => bindings_of_ingress(&ingress?),
+        };
+        Ok(Published { containers, mesh })
     }
 
     /// Returns the ports that a container will publish once it runs.

@@ -28,6 +28,8 @@ pub(super) struct Table {
     /// Whether a port is opened on all of the workstation's addresses when a container publishes it on all of the
     /// machine's addresses.
     pub(super) is_on_lan: bool,
+    /// The ports of the routing mesh. Every member answers the same on these, so any member may serve them.
+    pub(super) mesh: BTreeSet<MachinePort>,
 }
 
 /// A published port on this workstation.
@@ -61,8 +63,8 @@ impl Table {
     ) -> Result<Self, DriverError> {
         let mut left = ports.all()?;
         left.retain(|forward| !recorded.contains(forward));
-        let (published, added, closed) = Default::default();
-        Ok(Self { login: Arc::new(login), published, added, closed, left, is_on_lan: false })
+        let (published, added, closed, mesh) = Default::default();
+        Ok(Self { login: Arc::new(login), published, added, closed, left, is_on_lan: false, mesh })
     }
 
     pub(super) fn list(&self) -> Vec<ContainerPort> {
@@ -81,6 +83,18 @@ impl Table {
         });
         let mut own = published.chain(&self.left).chain(recorded.iter().filter(|forward| !is_moved(forward)));
         own.any(|forward| (forward.protocol, forward.host_port) == (port.protocol, port.port))
+    }
+
+    /// Returns the ports of the routing mesh that are open under a substitute number because their own was taken.
+    pub(super) fn displaced(&self) -> impl Iterator<Item = &Forward> {
+        self.published.values().filter_map(|opened| self.displaced_forward(opened))
+    }
+
+    fn displaced_forward<'a>(&self, opened: &'a Opened) -> Option<&'a Forward> {
+        let Way::Hypervisor(forward) = &opened.way else { return None };
+        let is_of_mesh =
+            self.mesh.contains(&MachinePort { protocol: forward.protocol, port: forward.guest_port });
+        (is_of_mesh && is_moved(forward) && !opened.note.starts_with(NEEDS_ROOT)).then_some(forward)
     }
 
     /// Closes the ports that are no longer wanted, and opens new ones. Unless `is_complete` is set, `wanted` may lack
@@ -112,6 +126,7 @@ impl Table {
             let own = opened.in_qemu().filter(|own| in_qemu.contains(own)).cloned();
             let works = match &opened.way {
                 Way::Hypervisor(forward) | Way::Ssh(forward) if is_in_the_way(forward, &wanted) => false,
+                _ if self.displaced_forward(&opened).is_some_and(has_free_number) => false,
                 Way::Hypervisor(_) => own.is_some() && opened.is_on_lan == self.is_on_lan,
                 Way::Ssh(_) => true,
                 Way::Users(forward) => recorded.contains(forward),
@@ -320,6 +335,11 @@ fn is_in_the_way(forward: &Forward, published: &Bindings) -> bool {
     let mut addresses = owners.map(|(_, only_at)| only_at.filter(IpAddr::is_loopback).unwrap_or(LOCALHOST));
     is_moved(forward)
         && addresses.any(|address| address == forward.host_address || forward.host_address.is_unspecified())
+}
+
+/// Returns whether a forward's number on the machine is free on the workstation.
+pub(super) fn has_free_number(forward: &Forward) -> bool {
+    probe(forward.protocol, SocketAddr::new(forward.host_address, forward.guest_port)).is_ok()
 }
 
 fn front(

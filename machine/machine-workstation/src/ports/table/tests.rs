@@ -153,6 +153,27 @@ async fn a_port_opens_on_each_address_that_was_given_and_a_taken_one_is_noted() 
 }
 
 #[tokio::test]
+async fn a_port_of_the_mesh_takes_its_number_once_that_is_free_but_a_containers_port_stays() {
+    if !test_kit::own_mounts_and_network() {
+        return;
+    }
+    let [of_mesh, of_container] = [80, 90];
+    let published = Bindings::from([of_mesh, of_container].map(|port| ((tcp(port), None), "web".to_owned())));
+    let other_member = [of_mesh, of_container].map(|port| TcpListener::bind((LOCALHOST, port)).unwrap());
+    let vm = Hypervisor::new(true);
+    let mut table = vm.table(&[]);
+    table.mesh.insert(tcp(of_mesh));
+    table.reconcile(&vm, &[], published.clone(), true).await.unwrap();
+    assert_eq!(Vec::from_iter(table.displaced().map(has_free_number)), [false]);
+
+    drop(other_member);
+    table.reconcile(&vm, &[], published, true).await.unwrap();
+    assert_eq!(vm.arrival((LOCALHOST, of_mesh)).await, Some(of_mesh));
+    assert_eq!(vm.arrival((LOCALHOST, of_container)).await, None);
+    assert_eq!(table.displaced().count(), 0);
+}
+
+#[tokio::test]
 async fn the_machines_own_port_is_no_conflict_unless_another_program_has_it_on_ipv6() {
     let vm = Hypervisor::new(true);
     let port = free_port();
