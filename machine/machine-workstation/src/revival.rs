@@ -4,10 +4,11 @@
 //! A process that was killed leaves a socket that refuses connections, whereas one that was retired leaves none. The
 //! machine's watcher looks for such sockets. It leaves the repair to a new process, which can wait for the machine's
 //! lock, and which gets the machine's present name.
+//!
+//! A command that holds the machine's lock may be about to start the processes, so nothing counts as dead meanwhile.
 
 use std::io::{self, ErrorKind};
-use std::os::unix::net::UnixStream;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::{Command, ExitCode, Stdio};
 use std::sync::mpsc::Receiver;
 use std::time::{Duration, Instant};
@@ -21,18 +22,24 @@ use machine_control::progress::Silent;
 use machine_core::binds::{is_used, mounted_by};
 use machine_core::directory::SERVER_SOCKET;
 use machine_core::files;
+use machine_store::Store;
 use machine_types::MachineName;
 use nix::sys::signal::SigSet;
+use scaled_timeout::scaled;
+use workstation_os::connect_in;
 
 use crate::{autostart, directories, ports, socket};
+
+/// The beginning of the warning about dead processes.
+pub const UNSERVED: &str = "no process serves";
 
 /// The sockets of the processes, in the machine's directory.
 const SOCKETS: [&str; 3] = [ports::SOCKET, SERVER_SOCKET, socket::FILE];
 /// How long a process stays dead before it is first replaced. At a logout, QEMU gets its signal within this time.
 const FIRST_DELAY: Duration = Duration::from_secs(2);
 const LONGEST_DELAY: Duration = Duration::from_mins(5);
-/// How long a start may take to replace a socket of the machine's previous run.
-const START_DELAY: Duration = Duration::from_mins(2);
+/// How long a process that a command has just started may take to open its socket.
+const STARTUP: Duration = Duration::from_millis(500);
 const RESTART_LIMIT: Duration = Duration::from_mins(2);
 
 /// Decides when one process is due to be replaced.
@@ -40,7 +47,7 @@ const RESTART_LIMIT: Duration = Duration::from_mins(2);
 struct Schedule {
     /// The time of the next attempt, while the process is dead.
     due: Option<Instant>,
-    /// The delay before that attempt, or `None` until the process has been seen alive or been replaced.
+    /// The delay before that attempt, or `None` for the first attempt.
     delay: Option<Duration>,
 }
 
@@ -48,10 +55,10 @@ impl Schedule {
     /// Takes an observation, and returns whether to replace the process now.
     fn is_due(&mut self, is_dead: bool, now: Instant) -> bool {
         if !is_dead {
-            *self = Self { due: None, delay: Some(FIRST_DELAY) };
+            *self = Self::default();
             return false;
         }
-        if now < *self.due.get_or_insert(now + self.delay.unwrap_or(START_DELAY)) {
+        if now < *self.due.get_or_insert(now + FIRST_DELAY) {
             return false;
         }
         let delay = (self.delay.unwrap_or(FIRST_DELAY) * 2).min(LONGEST_DELAY);
@@ -64,26 +71,61 @@ impl Schedule {
 pub(crate) fn keep_alive(program: &Path, rounds: &Receiver<()>) {
     let mut schedules: [Schedule; 3] = Default::default();
     for () in rounds {
+        // The directory is looked up in each round, because the machine may be renamed and the store may move.
+        let Ok(dir) = std::env::current_dir() else { continue };
+        let Some((store, name)) = owner_of(&dir) else { continue };
         let mut is_due = false;
-        for (schedule, socket) in schedules.iter_mut().zip(SOCKETS) {
-            let is_dead =
-                UnixStream::connect(socket).is_err_and(|it| it.kind() == ErrorKind::ConnectionRefused);
+        for (schedule, is_dead) in schedules.iter_mut().zip(dead(&dir, store, &name)) {
             is_due |= schedule.is_due(is_dead, Instant::now());
         }
         if is_due {
             // The schedule repeats an attempt that fails.
-            let _ = call(program);
+            let _ = call(program, store, &name);
         }
     }
 }
 
-fn call(program: &Path) -> io::Result<()> {
-    let dir = std::env::current_dir()?;
-    let name = dir.file_name().ok_or(ErrorKind::NotFound)?;
-    let store: PathBuf = dir.ancestors().nth(2).ok_or(ErrorKind::NotFound)?.into();
+/// Returns the storage path and the name of the machine with this directory.
+fn owner_of(dir: &Path) -> Option<(&Path, MachineName)> {
+    Some((dir.ancestors().nth(2)?, dir.file_name()?.to_str()?.parse().ok()?))
+}
+
+/// Returns for each of the [`SOCKETS`] of a running machine whether its process is missing.
+fn missing(dir: &Path) -> [bool; 3] {
+    SOCKETS.map(|socket| match connect_in(dir, socket).map_err(|error| error.kind()) {
+        Err(ErrorKind::ConnectionRefused) => true,
+        // Every machine needs a companion. It has no socket if the machine's start was interrupted.
+        Err(ErrorKind::NotFound) => socket == ports::SOCKET,
+        _ => false,
+    })
+}
+
+/// Returns which processes are [`missing`] while no command works on the machine.
+fn dead(dir: &Path, store: &Path, name: &MachineName) -> [bool; 3] {
+    let found = missing(dir);
+    let is_locked = || Store::at(store).is_ok_and(|store| store.is_locked(name));
+    if found.contains(&true) && is_locked() { [false; 3] } else { found }
+}
+
+/// Returns a warning if a background process of a local machine is dead. That lasts if the watcher has died too.
+pub(crate) fn warning(machine: &Machine) -> Option<String> {
+    hypervisor_pid(machine)?;
+    let name = &machine.record.name;
+    let look = || dead(&machine.place.dir, &machine.place.store, name);
+    if !look().contains(&true) {
+        return None;
+    }
+    std::thread::sleep(scaled(STARTUP));
+    let found = ["published ports", "shares", "Docker socket"].into_iter().zip(look());
+    let lost = Vec::from_iter(found.filter_map(|(what, is_dead)| is_dead.then_some(what))).join(" and ");
+    (!lost.is_empty())
+        .then(|| format!("{UNSERVED} the {lost} of `{name}`: `rmachine start {name}` repairs that"))
+}
+
+fn call(program: &Path, store: &Path, name: &MachineName) -> io::Result<()> {
     let log = std::fs::File::options().append(true).open(files::PORTS_LOG);
     let mut command = Command::new(program);
-    command.arg("-s").arg(store).args(["watch-machine", "--revive"]).arg(name);
+    command.arg("-s").arg(store).args(["watch-machine", "--revive", name.as_str()]);
     command.stdin(Stdio::null()).stderr(log.map_or_else(|_| Stdio::null(), Stdio::from));
     command.status().map(drop)
 }
@@ -100,20 +142,24 @@ pub fn run(context: &Context, name: &MachineName) -> Result<ExitCode, Failure> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// Starts the missing background processes of a running machine, including its watcher. Failures are printed as
-/// warnings. The caller holds the machine's lock.
-pub fn repair(context: &Context, machine: &mut Machine) {
+/// Starts the missing background processes of a running machine, including its watcher. Returns whether a local
+/// machine lacked its ports, shares or socket. Failures are printed as warnings. The caller holds the machine's lock.
+pub fn repair(context: &Context, machine: &mut Machine) -> bool {
+    let was_broken = missing(&machine.place.dir).contains(&true);
     warn(socket::ensure(context, machine));
     if hypervisor_pid(machine).is_none() {
-        return;
+        return false;
     }
-    warn(ports::ensure(context, machine));
     // Every call of a local driver replaces a missing watcher.
     warn(machine.drive(context, &Silent, READY_LIMIT, |_, _| Ok(())));
-    match directories::revive(context, machine) {
+    let has_new_server = directories::revive(context, machine);
+    // The companion comes second, because it refuses to start while the machine is paused for its new file server.
+    warn(ports::ensure(context, machine));
+    match has_new_server {
         Ok(true) => warn(restart_users_of_shares(machine)),
         outcome => warn(outcome.map(drop)),
     }
+    was_broken
 }
 
 /// Restarts the containers whose mounts belong to the dead file server. A container without a restart policy may be a job
@@ -162,7 +208,15 @@ mod tests {
     }
 
     #[test]
-    fn a_start_has_time_to_replace_the_sockets_of_the_previous_run() {
-        assert_eq!(attempts(0, 121), [120]);
+    fn a_companion_that_never_started_is_dead_once_no_command_holds_the_machine() {
+        let root = tempfile::tempdir().unwrap();
+        let store = Store::at(root.path()).unwrap();
+        let name: MachineName = "dev".parse().unwrap();
+        let dir = store.machine(&name);
+        store.make_dir(&dir).unwrap();
+        let lock = store.lock_machine(&name, Duration::ZERO, &|| false).unwrap();
+        assert_eq!(dead(&dir, root.path(), &name), [false; 3]);
+        drop(lock);
+        assert_eq!(dead(&dir, root.path(), &name), [true, false, false]);
     }
 }

@@ -41,7 +41,7 @@ use serde::{Deserialize, Serialize};
 use table::CLOSED;
 use workstation_os::connect_in;
 
-use crate::autostart;
+use crate::{autostart, revival};
 
 /// The ports of a machine that rmachine itself uses.
 pub const OWN: [u16; 4] = [SSH_PORT, ENGINE_PORT, KV_PORT, FLEET_PORT];
@@ -201,13 +201,13 @@ pub fn call_companion(
     }
 }
 
-/// Returns a warning for each port of a machine that is closed on the workstation, or open under another number. Does
-/// not wait for the engine.
+/// Returns a warning for each port of a machine that is closed on the workstation, or open under another number, and
+/// one if a background process has died. Does not wait for the engine.
 pub fn warnings(machine: &Machine) -> Vec<String> {
     let ports = known(machine);
     // A port that the user closed needs no warning.
     let unexpected = ports.iter().filter(|port| !port.note.is_empty() && port.note != CLOSED);
-    unexpected.map(|port| warning(&machine.record.name, port)).collect()
+    unexpected.map(|port| warning(&machine.record.name, port)).chain(revival::warning(machine)).collect()
 }
 
 /// Returns the published ports as the companion knows them, without a wait.

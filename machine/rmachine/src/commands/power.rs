@@ -89,10 +89,14 @@ pub(crate) fn start_all(
         if runs(&machine)? {
             // The local socket may be gone, because a machine at a provider keeps running while the workstation
             // restarts.
-            revival::repair(context, &mut machine);
+            let is_repaired = revival::repair(context, &mut machine);
             if address::has_moved(&machine) {
                 moved::certify(context, &mut machine)?;
                 note_new_url(&machine, url.as_deref());
+                return Ok(());
+            }
+            if is_repaired && !cut_off.contains(&name) {
+                printer.step("replaced its dead background processes");
                 return Ok(());
             }
             if !cut_off.contains(&name) {

@@ -8,6 +8,7 @@ use hostos_api::Arch;
 use machine_core::emulator;
 use machine_types::{MachineName, State};
 use machine_workstation::ports::NEEDS_ROOT;
+use machine_workstation::revival::UNSERVED;
 use machine_workstation::settings::network::{USER_NETWORK, overlaps};
 use serde::Serialize;
 
@@ -321,6 +322,9 @@ fn ports(facts: &Facts) -> Vec<Verdict> {
     let warnings =
         machines(facts).flat_map(|(name, it)| it.port_warnings.iter().map(move |text| (name, text)));
     let warning = |(name, text): (&MachineName, &String)| {
+        if text.starts_with(UNSERVED) {
+            return verdict(Level::Warning, "processes", text, format!("rmachine start {name}"));
+        }
         let otherwise = if text.contains(NEEDS_ROOT) {
             "allow low ports with `sudo sysctl net.ipv4.ip_unprivileged_port_start=0`"
         } else {

@@ -129,6 +129,12 @@ fn each_fault_is_one_verdict_with_its_remedy() {
         ),
         (|it| dev(it).port_warnings.push("port 80 is closed".into()), "ports", Warning, "port ls dev"),
         (|it| dev(it).port_warnings.push("only root may open port 80".into()), "ports", Warning, "sysctl"),
+        (
+            |it| dev(it).port_warnings.push("no process serves the shares".into()),
+            "processes",
+            Warning,
+            "start dev",
+        ),
         (|it| dev(it).engine = Some(Ok(-3600)), "clock", Warning, "restart dev"),
         (|it| (dev(it).engine, dev(it).is_local) = (Some(Ok(7200)), false), "clock", Warning, "save-clock"),
         (|it| it.now -= Duration::days(400), "clock", Error, "set-ntp"),
