@@ -217,8 +217,8 @@ fn problems(cluster: &MachineName, listed: &[(Record, State)]) -> Vec<String> {
     let newest = lacking.filter_map(|all| all.iter().rfind(|(_, state)| *state != State::Revoked));
     let problem = |(Record { name, .. }, state): &(Record, State)| {
         format!(
-            "the certificate of application `{name}` is {}: `rmachine cluster cert renew {cluster} {name}`, \
-             or `rmachine cluster cert revoke {cluster} {name}`",
+            "the certificate of application `{name}` is {}: `rmachine cluster cert renew --cluster {cluster} {name}`, \
+             or `rmachine cluster cert revoke --cluster {cluster} {name}`",
             state.as_str()
         )
     };

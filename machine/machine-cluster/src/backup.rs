@@ -48,7 +48,7 @@ pub(crate) fn save_last_copy(
     machine_store::write_atomic(&file, &backup.encode(), 0o600)?;
     keys?;
     eprintln!(
-        "hint: the store's data is saved; in a new cluster, `rmachine cluster restore {cluster} {}` brings it back",
+        "hint: the store's data is saved; in a new cluster, `rmachine cluster restore --cluster {cluster} {}` brings it back",
         file.display()
     );
     Ok(())

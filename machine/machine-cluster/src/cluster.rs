@@ -39,7 +39,7 @@ pub fn find(context: &Context, name: &MachineName) -> Result<Option<Cluster>, Fa
     reject_newer(context, name)?;
     serde_json::from_slice(&bytes).map(Some).map_err(|error| {
         Failure::because(format!("{} is damaged", path.display()), &error)
-            .hint(format!("remove the cluster with `rmachine cluster rm -f {name}`"))
+            .hint(format!("remove the cluster with `rmachine cluster rm -f --cluster {name}`"))
     })
 }
 

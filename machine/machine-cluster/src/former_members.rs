@@ -74,7 +74,7 @@ pub fn disclosure(quorum: &Quorum, leaving: &[MachineName]) -> Option<String> {
         let names = voters.filter_map(|voter| voter.machine.as_ref()).filter(|name| leaving.contains(name));
         Vec::from_iter(names.map(|name| format!("`{name}`"))).join(", ")
     };
-    let rotate = format!("`rmachine cluster rotate {}`", quorum.cluster);
+    let rotate = format!("`rmachine cluster rotate --cluster {}`", quorum.cluster);
     let dead = managers(false);
     if !dead.is_empty() {
         return Some(format!(
@@ -121,7 +121,10 @@ mod tests {
             ("c", "warning: the disk of a manager that does not answer (`c`)"),
         ] {
             let text = text(leaving).unwrap();
-            assert!(text.starts_with(start) && text.contains("`rmachine cluster rotate prod`"), "{text}");
+            assert!(
+                text.starts_with(start) && text.contains("`rmachine cluster rotate --cluster prod`"),
+                "{text}"
+            );
         }
     }
 }

@@ -29,7 +29,7 @@ pub fn apply_defaults(context: &Context, cluster: &MachineName) {
     };
     if let Err(failure) = crate::kv::retry(TIMEOUT, apply) {
         eprintln!(
-            "warning: the cluster lacks its safe settings until `rmachine cluster harden {cluster}`: {}",
+            "warning: the cluster lacks its safe settings until `rmachine cluster harden --cluster {cluster}`: {}",
             failure.message
         );
     }
@@ -67,7 +67,7 @@ pub fn openings(
 
 /// Returns the warning about one of the [`openings`].
 pub fn warning(cluster: &MachineName, opening: &str) -> String {
-    format!("workers can {opening}: `rmachine cluster harden {cluster}` ends that")
+    format!("workers can {opening}: `rmachine cluster harden --cluster {cluster}` ends that")
 }
 
 /// Restricts a new cluster so that units submitted by workers cannot run on managers. Failures are printed as warnings.
@@ -77,7 +77,7 @@ pub fn confine_workers(context: &Context, cluster: &MachineName) {
     };
     if let Err(failure) = crate::kv::retry(TIMEOUT, confine) {
         eprintln!(
-            "warning: workers can run units on managers until `rmachine cluster harden {cluster}`: {}",
+            "warning: workers can run units on managers until `rmachine cluster harden --cluster {cluster}`: {}",
             failure.message
         );
     }

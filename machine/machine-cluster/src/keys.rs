@@ -78,7 +78,7 @@ pub fn check_can_admit(context: &Context, name: &MachineName) -> Result<(), Fail
             "this storage path is logged in to cluster `{name}`, which has no machines left"
         ))
         .hint(format!(
-            "log out with `rmachine cluster logout {name}`; then this command creates a new cluster"
+            "log out with `rmachine cluster logout --cluster {name}`; then this command creates a new cluster"
         ))),
         None | Some(Role::Admin) => Ok(()),
         Some(role) => Err(Failure::new(role.refusal("`create`", Role::Admin))),

@@ -172,7 +172,7 @@ pub fn advice(context: &Context, quorum: &Quorum) -> String {
         names.join("=ADDRESS ")
     );
     if quorum.survivor().is_some() {
-        advice += &format!("; if they are lost: `rmachine cluster recover {}`", quorum.cluster);
+        advice += &format!("; if they are lost: `rmachine cluster recover --cluster {}`", quorum.cluster);
     }
     advice
 }
@@ -185,7 +185,9 @@ fn firewall_advice(context: &Context, cluster: &MachineName, member: &MachineNam
     }
     let remedy = match machine.state(STATE_TIMEOUT) {
         Ok(State::Running) if machine.driver.cluster_network().is_some() => {
-            format!("admit its address with `rmachine cluster port add {cluster} 22 2376 --from ADDRESS`")
+            format!(
+                "admit its address with `rmachine cluster port add --cluster {cluster} 22 2376 --from ADDRESS`"
+            )
         }
         Ok(State::Running) => "admit its address to ssh and port 2376 at the provider".to_owned(),
         Ok(_) => return None,

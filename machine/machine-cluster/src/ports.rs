@@ -74,14 +74,14 @@ pub fn close(
         let needed = [ssh, ENGINE_PORT].map(|port| Ports::one(Protocol::Tcp, port));
         removals.push(closing(&rules(context, machine)?, ports, sources, &needed).map_err(|port| {
             Failure::new(format!("rmachine needs {port}, which would be closed to every address")).hint(format!(
-                "to restrict it: `rmachine cluster port add {name} {port} --from NETWORK`, then `rm` with `--from 0.0.0.0/0,::/0`"
+                "to restrict it: `rmachine cluster port add --cluster {name} {port} --from NETWORK`, then `rm` with `--from 0.0.0.0/0,::/0`"
             ))
         })?);
     }
     if let Some(missing) = ports.iter().find(|ports| removals.iter().flatten().all(|rule| rule.0 != **ports))
     {
         return Err(Failure::new(format!("cluster `{name}` has no such rule for {missing}"))
-            .hint(format!("see `rmachine cluster port ls {name}`")));
+            .hint(format!("see `rmachine cluster port ls --cluster {name}`")));
     }
     machines
         .iter()
@@ -184,7 +184,7 @@ pub fn warn_of_closed(context: &Context, name: &MachineName) {
     }
     for (port, owner) in closed {
         eprintln!(
-            "warning: `{owner}` publishes {port}, which the firewall closes: `rmachine cluster port add {name} {port}`"
+            "warning: `{owner}` publishes {port}, which the firewall closes: `rmachine cluster port add --cluster {name} {port}`"
         );
     }
 }

@@ -247,7 +247,7 @@ fn loss_of_majority(quorum: &Quorum, machines: &[MachineName], verb: &str) -> Fa
     );
     let down = Vec::from_iter(quorum.silent().into_iter().filter(|name| !machines.contains(name)));
     let safe_way = if down.is_empty() {
-        format!("`rmachine cluster stop {}` stops the whole cluster", quorum.cluster)
+        format!("`rmachine cluster stop --cluster {}` stops the whole cluster", quorum.cluster)
     } else {
         format!("first run `rmachine start {}`", Vec::from_iter(down.iter().map(|it| it.as_str())).join(" "))
     };

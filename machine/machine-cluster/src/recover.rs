@@ -105,7 +105,8 @@ pub fn recover_from(
         }
     };
     let note = restart(context, &record, &managers, survivors).map_err(|failure| {
-        let again = format!("`rmachine cluster recover {name}` can be repeated, from any workstation");
+        let again =
+            format!("`rmachine cluster recover --cluster {name}` can be repeated, from any workstation");
         let hint = if failure.hint.is_empty() { again } else { format!("{}\nhint: {again}", failure.hint) };
         failure.within(&format!("the recovery of cluster `{name}` is unfinished")).hint(hint)
     })?;
@@ -143,7 +144,7 @@ fn plan(managers: &Cluster, quorum: &Quorum, from: &MachineName) -> Plan {
         if others.is_empty() { "all other managers".to_owned() } else { others.join(", ") }
     );
     let hint = format!(
-        "{}; to recover in any case: `rmachine cluster recover {name} --from {from} -f`",
+        "{}; to recover in any case: `rmachine cluster recover --cluster {name} --from {from} -f`",
         quorum.advice().split(';').next().unwrap_or_default()
     );
     let mut plan = Plan::default();
@@ -198,7 +199,7 @@ impl Survivors {
         let index = stores.iter().position(|(_, copy)| from.is_none_or(|from| copy.machine == *from));
         let (chosen, data) = stores.remove(index.ok_or_else(|| {
             Failure::new("no manager with data answers over ssh").hint(format!(
-                "start one, or name it with `--from`; if all have lost their data: `rmachine cluster restore {name} FILE`"
+                "start one, or name it with `--from`; if all have lost their data: `rmachine cluster restore --cluster {name} FILE`"
             ))
         })?);
         let newer = stores.into_iter().next().map(|(_, copy)| copy).filter(|it| it.revision > data.revision);
@@ -288,14 +289,17 @@ fn finish(context: &Context, name: &MachineName, note: &Note) -> Result<ExitCode
     if note.has_credentials {
         eprintln!(
             "warning: if the surviving manager was off while a colleague revoked something, that may be valid again: see \
-             `rmachine cluster user ls {name}` and `rmachine cluster cert ls {name}`"
+             `rmachine cluster user ls --cluster {name}` and `rmachine cluster cert ls --cluster {name}`"
         );
     }
     eprintln!("hint: add machines with `rmachine create --cluster {name} NAME`");
     if !left.is_empty() {
-        eprintln!("hint: add those that still start with `rmachine cluster join {name} {}`", left.join(" "));
         eprintln!(
-            "hint: they keep their data until `rmachine rm` or `rmachine cluster rm --destroy {name}` deletes them"
+            "hint: add those that still start with `rmachine cluster join --cluster {name} {}`",
+            left.join(" ")
+        );
+        eprintln!(
+            "hint: they keep their data until `rmachine rm` or `rmachine cluster rm --destroy --cluster {name}` deletes them"
         );
     }
     Ok(ExitCode::SUCCESS)

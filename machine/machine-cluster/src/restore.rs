@@ -96,7 +96,7 @@ pub fn restore_with(
     let question = Failure::new(format!(
         "the keys, units and services of cluster `{name}` are set back to {origin}{also}"
     ));
-    let hint = format!("to go ahead: `rmachine cluster restore {name} {arguments} -f`");
+    let hint = format!("to go ahead: `rmachine cluster restore --cluster {name} {arguments} -f`");
     let mut plan = Plan::default();
     plan.step(format!("About to restore cluster `{name}`"));
     plan.step("Its store stops for a moment, and this workstation keeps a copy of the present data");
@@ -115,13 +115,13 @@ pub fn restore_with(
         )
         .map_err(|failure| {
             failure.within(&format!(
-                "the backup is restored, but its Kubernetes still needs `rmachine cluster kubernetes {name}`"
+                "the backup is restored, but its Kubernetes still needs `rmachine cluster kubernetes --cluster {name}`"
             ))
         })?;
     } else if kubernetes::started(context, name)?.is_some() {
         kubernetes::setup::await_restored(context, name);
     } else if kubernetes::installed(context, name)?.is_some() {
-        eprintln!("hint: start the restored Kubernetes with `rmachine cluster kubernetes {name}`");
+        eprintln!("hint: start the restored Kubernetes with `rmachine cluster kubernetes --cluster {name}`");
     }
     if kubernetes.is_some() {
         Command::Restore.set(context, name, None)?;
@@ -203,7 +203,7 @@ fn replace(
         }
     };
     let again = format!(
-        "`rmachine cluster restore {name} {}` can be repeated, from any workstation",
+        "`rmachine cluster restore --cluster {name} {}` can be repeated, from any workstation",
         backup.arguments
     );
     let not_restored = || failed("is not restored", again.clone());

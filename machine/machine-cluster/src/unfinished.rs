@@ -88,18 +88,20 @@ impl Command {
     fn problem(self, cluster: &MachineName, note: &Note) -> String {
         match self {
             Self::Recover => format!(
-                "a recovery has not released the former managers yet: `rmachine cluster recover {cluster}` finishes it"
+                "a recovery has not released the former managers yet: `rmachine cluster recover --cluster {cluster}` finishes it"
             ),
             Self::Restore => format!(
-                "a restore has not set up the backup's Kubernetes yet: `rmachine cluster restore {cluster} {}` finishes it",
+                "a restore has not set up the backup's Kubernetes yet: `rmachine cluster restore --cluster {cluster} {}` finishes it",
                 note.arguments.replace(char::is_control, " ")
             ),
             Self::Rotate => {
-                format!("some of its old keys may still work: `rmachine cluster rotate {cluster}` continues")
+                format!(
+                    "some of its old keys may still work: `rmachine cluster rotate --cluster {cluster}` continues"
+                )
             }
             Self::Upgrade => format!(
                 "a workstation has not finished an upgrade: `rmachine upgrade {}` with the same flags finishes it, and \
-                 `rmachine upgrade --cancel {cluster}` drops it",
+                 `rmachine upgrade --cancel --cluster {cluster}` drops it",
                 note.arguments.replace(char::is_control, " ")
             ),
         }

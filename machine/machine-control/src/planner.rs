@@ -9,6 +9,8 @@
 
 use std::io::IsTerminal as _;
 
+use serde::Serialize;
+
 use crate::confirm::{Answer, ask};
 use crate::failure::Failure;
 
@@ -19,17 +21,38 @@ pub struct Consent {
     pub answer: Answer,
     /// Whether the plan is only printed.
     pub is_dry_run: bool,
+    /// Whether a dry run prints a [`Preview`] instead of text.
+    pub is_json: bool,
 }
 
 impl Consent {
     pub fn new(is_confirmed: bool, is_dry_run: bool) -> Self {
-        Self { answer: if is_confirmed { Answer::Yes } else { Answer::Open }, is_dry_run }
+        Self { answer: if is_confirmed { Answer::Yes } else { Answer::Open }, is_dry_run, is_json: false }
     }
 }
 
 impl From<Answer> for Consent {
     fn from(answer: Answer) -> Self {
-        Self { answer, is_dry_run: false }
+        Self { answer, is_dry_run: false, is_json: false }
+    }
+}
+
+/// A plan as `--dry-run --json` prints it. Each entry is one line of the text.
+#[derive(Debug, Default, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "PascalCase")]
+#[non_exhaustive]
+pub struct Preview {
+    /// What the command would do.
+    pub steps: Vec<String>,
+    /// What would follow from that.
+    pub effects: Vec<String>,
+    pub notes: Vec<String>,
+    pub warnings: Vec<String>,
+}
+
+impl Preview {
+    pub fn print(&self) {
+        quiet_stdout::say!("{}", serde_json::to_string_pretty(self).expect("it is plain JSON"));
     }
 }
 
@@ -94,7 +117,11 @@ impl Plan {
     /// Prints the plan, and asks if that is needed. Returns `None` after a dry run.
     pub fn approve(mut self, consent: Consent) -> Result<Option<Approval>, Failure> {
         let decision = self.decide(consent, std::io::stdin().is_terminal());
-        if decision == Decision::Show {
+        if decision == Decision::Show && consent.is_json {
+            let warnings = self.risks.iter().map(|risk| risk.message.clone()).collect();
+            Preview { steps: self.steps.clone(), effects: self.effects.clone(), notes: Vec::new(), warnings }
+                .print();
+        } else if decision == Decision::Show {
             let risks = self.risks.iter().map(|risk| format!("warning: {}", risk.message));
             for line in self.steps.iter().chain(&self.effects).cloned().chain(risks) {
                 quiet_stdout::say!("{line}");

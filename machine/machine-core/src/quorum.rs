@@ -94,13 +94,13 @@ impl Quorum {
     #[must_use]
     pub fn advice(&self) -> String {
         let start = match self.silent()[..] {
-            [] => format!("rmachine cluster start {}", self.cluster),
+            [] => format!("rmachine cluster start --cluster {}", self.cluster),
             ref silent => {
                 let names: Vec<&str> = silent.iter().map(|name| name.as_str()).collect();
                 format!("rmachine start {}", names.join(" "))
             }
         };
-        format!("`{start}`; if they are lost: `rmachine cluster recover {}`", self.cluster)
+        format!("`{start}`; if they are lost: `rmachine cluster recover --cluster {}`", self.cluster)
     }
 }
 
@@ -206,7 +206,10 @@ mod tests {
     fn the_sentence_says_how_many_run_how_many_must_and_what_to_type() {
         let lost = quorum("a b! c!");
         assert_eq!(lost.to_string(), "1 of 3 kv members of cluster `demo` runs, 2 are needed");
-        assert_eq!(lost.advice(), "`rmachine start b c`; if they are lost: `rmachine cluster recover demo`");
+        assert_eq!(
+            lost.advice(),
+            "`rmachine start b c`; if they are lost: `rmachine cluster recover --cluster demo`"
+        );
         assert_eq!(quorum("a!").to_string(), "0 of 1 kv members of cluster `demo` run, 1 is needed");
     }
 }

@@ -92,7 +92,8 @@ fn spellings(flag: &Arg) -> impl Iterator<Item = String> {
     long.into_iter().chain(flag.get_short().map(|short| format!("-{short}")))
 }
 
-fn subcommand_position(command: &Command, args: &[&str]) -> usize {
+/// Returns the number of words that the global flags take.
+pub(crate) fn subcommand_position(command: &Command, args: &[&str]) -> usize {
     let with_value = command.get_arguments().filter(|flag| flag.get_action().takes_values());
     let with_value: Vec<String> = with_value.flat_map(spellings).collect();
     let mut position = 0;

@@ -9,8 +9,10 @@ extern crate quiet_stdout;
 
 mod aftermath;
 mod cli;
+mod cluster_flag;
 mod colour;
 mod commands;
+mod current;
 mod deploy;
 mod driver_flags;
 mod guide;
@@ -27,28 +29,57 @@ mod version;
 mod volumes;
 
 use std::ffi::OsString;
+use std::path::PathBuf;
 use std::process::ExitCode;
 
-use clap::{CommandFactory, FromArgMatches};
+use clap::{ArgMatches, CommandFactory, FromArgMatches};
+use machine_control::context::Context;
+use machine_control::failure::Failure;
+use machine_types::MachineName;
 
+use crate::cluster_flag::Parsed;
 pub use version::built_from;
 
 /// Returns the definition of all commands and flags, for help pages, man pages and completions.
 #[must_use]
 pub fn command() -> clap::Command {
+    let hints = "`rmachine help --all` lists the other commands.\n\
+                 `rmachine COMMAND --help` explains a command, with examples.";
+    command_guide::shortened(with_all_commands(), guide::EVERYDAY).after_help(hints)
+}
+
+/// Returns the definition whose help page lists every command.
+fn with_all_commands() -> clap::Command {
     command_guide::guided(cli::Cli::command(), guide::GROUPS, guide::EXAMPLES)
 }
 
 /// Runs `rmachine` with these arguments, the first being the program's name.
 #[must_use]
 pub fn run(mut args: Vec<OsString>) -> ExitCode {
+    if guide::asks_for_all(&args) {
+        put!("{}", with_all_commands().render_help());
+        return ExitCode::SUCCESS;
+    }
     let mut command = match driver_flags::adapt(command(), &mut args) {
         Ok(command) => command,
         Err(failure) => return failure.print(),
     };
-    let parsed = command
-        .try_get_matches_from_mut(args)
-        .and_then(|matches| Ok((cli::Cli::from_arg_matches(&matches)?, named::machines(&matches))));
+    let is_cluster = |matches: &ArgMatches, name: &MachineName| {
+        context_of(matches).is_ok_and(|context| context.store.cluster(name).exists())
+    };
+    let matches = match cluster_flag::parse(&mut command, &args, is_cluster) {
+        Ok(Parsed::Complete(matches)) => Ok(matches),
+        Ok(Parsed::WithoutCluster(matches)) => {
+            match context_of(&matches).and_then(|context| current::named_or_current(&context, None)) {
+                Ok(cluster) => cluster_flag::add(&mut args, &cluster),
+                Err(failure) => return failure.print(),
+            }
+            command.try_get_matches_from_mut(args)
+        }
+        Err(error) => Err(error),
+    };
+    let parsed =
+        matches.and_then(|matches| Ok((cli::Cli::from_arg_matches(&matches)?, named::machines(&matches))));
     let (cli, names) = match parsed {
         Ok(parsed) => parsed,
         Err(error) => return misuse::report(error, &mut command),
@@ -65,4 +96,8 @@ pub fn run(mut args: Vec<OsString>) -> ExitCode {
         Ok(code) => code,
         Err(failure) => failure.print(),
     }
+}
+
+fn context_of(matches: &ArgMatches) -> Result<Context, Failure> {
+    Context::new(matches.get_one::<PathBuf>("storage_path").cloned())
 }

@@ -56,7 +56,7 @@ pub(crate) fn reach(context: &Context, name: &MachineName) -> Result<Reach, Fail
         Failure::compat(format!(
             "Error checking TLS connection: \"{name}\" is not a swarm master. The --swarm flag is intended for use with swarm masters"
         ))
-        .hint(format!("every machine of a cluster is one: `rmachine cluster join CLUSTER {name}`"))
+        .hint(format!("every machine of a cluster is one: `rmachine cluster join --cluster NAME {name}`"))
     })?;
     let Some(cluster) = cluster_of(context, &machine) else {
         return config::reach_at(context, &machine, url);
@@ -86,7 +86,7 @@ pub(crate) fn reach(context: &Context, name: &MachineName) -> Result<Reach, Fail
 fn any_manager(context: &Context, cluster: &MachineName) -> Result<Machine, Failure> {
     let name = reach_manager(context, cluster).ok_or_else(|| {
         Failure::new(format!("no manager of cluster `{cluster}` answers"))
-            .hint(format!("start them with `rmachine cluster start {cluster}`"))
+            .hint(format!("start them with `rmachine cluster start --cluster {cluster}`"))
     })?;
     Machine::load(context, &name)
 }

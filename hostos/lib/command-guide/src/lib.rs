@@ -6,7 +6,7 @@ mod errors;
 mod pages;
 
 pub use errors::explain;
-pub use pages::{Groups, guided};
+pub use pages::{Groups, guided, shortened};
 
 /// The environment variable that holds the command as the user types it, such as `rmachine fleetctl`. It is set when
 /// one program is called through another.

@@ -25,11 +25,24 @@ pub fn guided(command: Command, groups: Groups, examples: &[(&str, &str)]) -> Co
         None => format!("\n  {line}"),
     };
     let command = with_examples(command, "", examples, &typed);
-    let header = *command.get_styles().get_header();
-    let list = list(&command, groups);
-    command
-        .help_template(format!("{HEAD}{list}\n{header}Options:{header:#}\n{{options}}{{after-help}}"))
-        .mut_subcommands(usage_first)
+    let visible = Vec::from_iter(command.get_subcommands().filter(|it| !it.is_hide_set()));
+    let page = first_page(&command, groups, &visible);
+    command.help_template(page).mut_subcommands(usage_first)
+}
+
+/// Makes a program's help list only the commands in `groups`. The others keep their own pages, and are completed.
+#[must_use]
+pub fn shortened(command: Command, groups: Groups) -> Command {
+    let names = groups.iter().flat_map(|(_, names)| names.iter());
+    let visible = Vec::from_iter(names.filter_map(|name| command.find_subcommand(name)));
+    let page = first_page(&command, groups, &visible);
+    command.help_template(page)
+}
+
+fn first_page(command: &Command, groups: Groups, visible: &[&Command]) -> String {
+    let header = command.get_styles().get_header();
+    let list = list(command, groups, visible);
+    format!("{HEAD}{list}\n{header}Options:{header:#}\n{{options}}{{after-help}}")
 }
 
 /// Moves the usage to the first line of a help page. docker-machine has it there, and scripts rely on that.
@@ -58,10 +71,9 @@ fn with_examples(
     })
 }
 
-fn list(command: &Command, groups: Groups) -> String {
+fn list(command: &Command, groups: Groups, visible: &[&Command]) -> String {
     let header = command.get_styles().get_header();
     let literal = command.get_styles().get_literal();
-    let visible: Vec<&Command> = command.get_subcommands().filter(|it| !it.is_hide_set()).collect();
     let is_grouped = |name: &str| groups.iter().any(|(_, names)| names.contains(&name));
     let widest = visible.iter().map(|it| it.get_name().len()).max().unwrap_or(0);
     let mut text = String::new();

@@ -173,7 +173,7 @@ fn groups(list: &Node, release: Option<&Node>, host: &dyn Host) -> Result<Vec<Gr
     groups.retain(|group| !group.names.is_empty());
     if groups.iter().all(|group| group.role != Role::Manager) {
         let error = list.at.error("a cluster needs at least one manager");
-        return Err(hint(error, "`rmachine cluster rm --destroy NAME` removes a whole cluster"));
+        return Err(hint(error, "`rmachine cluster rm --destroy --cluster NAME` removes a whole cluster"));
     }
     Ok(groups)
 }

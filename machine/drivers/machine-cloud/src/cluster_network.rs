@@ -99,7 +99,7 @@ impl ClusterNetwork {
         };
         let cluster = &self.cluster;
         Err(DriverError::check(format!("the firewall of cluster `{cluster}` has no rule for {port}")).hint(format!(
-            "use the flags of the cluster's other machines, or `rmachine cluster port add {cluster} {port} --from NETWORK`"
+            "use the flags of the cluster's other machines, or `rmachine cluster port add --cluster {cluster} {port} --from NETWORK`"
         )))
     }
 
@@ -157,7 +157,7 @@ impl ClusterNetwork {
     pub fn warn_of_lost_rules(&self, call: &Call<'_>) {
         call.warn(format!(
             "the firewall was deleted, and its replacement has none of your rules and restrictions: see \
-             `rmachine cluster port ls {}`",
+             `rmachine cluster port ls --cluster {}`",
             self.cluster
         ));
     }

@@ -58,7 +58,7 @@ pub fn adopt(
     let managers = trusted_managers(name, &settings, answers, fingerprint).map_err(failed)?;
     let key = directory(context, name).join(LOGIN_KEY);
     let mut failure = Failure::new("none of its managers answers yet").hint(format!(
-        "boot its machines, whose consoles say what they wait for; `rmachine cluster rm {name}` discards the config"
+        "boot its machines, whose consoles say what they wait for; `rmachine cluster rm --cluster {name}` discards the config"
     ));
     for manager in &managers {
         match fetch_authority(manager, &key) {

@@ -89,7 +89,7 @@ pub fn shared_config(
                 if first.is_expired() { "an expired config" } else { "a config with other settings" };
             return Err(Failure::new(format!("cluster `{name}` has {problem}, and has not been adopted")).hint(format!(
                 "if machines have booted with it, run `rmachine discovery adopt --cluster {name}`; otherwise discard it \
-                 with `rmachine cluster rm {name}`"
+                 with `rmachine cluster rm --cluster {name}`"
             )));
         }
         eprintln!("note: cluster `{name}` has a config already; this one has the same secret and expiry");
@@ -148,7 +148,7 @@ fn invite(
     let name = &record.name;
     if record.members.is_empty() {
         return Err(Failure::new(format!("cluster `{name}` has no machine that could admit others"))
-            .hint(format!("remove it with `rmachine cluster rm {name}`, and run this again")));
+            .hint(format!("remove it with `rmachine cluster rm --cluster {name}`, and run this again")));
     }
     crate::routing::Network::of(record).require_reachable(name).map_err(|failure| {
         failure

@@ -60,14 +60,13 @@ fn start(context: &Context, name: &MachineName, may_move: bool) -> Result<Socket
     }
     if !control_plane(context, name)?.iter().any(is_on) {
         return Err(Failure::new(format!("no machine of cluster `{name}` runs"))
-            .hint(format!("start them with `rmachine cluster start {name}`")));
+            .hint(format!("start them with `rmachine cluster start --cluster {name}`")));
     }
     let listener = match (recorded != 0).then(|| TcpListener::bind(address(recorded))) {
         Some(Ok(listener)) => listener,
         Some(Err(error)) if !may_move => {
-            return Err(
-                failed(error).hint(format!("`rmachine kubeconfig {name}` chooses another than {recorded}"))
-            );
+            return Err(failed(error)
+                .hint(format!("`rmachine kubeconfig --cluster {name}` chooses another than {recorded}")));
         }
         _ => bind_anywhere(&directory).map_err(failed)?,
     };

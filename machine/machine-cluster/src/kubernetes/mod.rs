@@ -74,7 +74,7 @@ fn require(context: &Context, cluster: &MachineName) -> Result<Record, Failure> 
     cluster::load(context, cluster)?;
     installed(context, cluster)?.ok_or_else(|| {
         Failure::new(format!("cluster `{cluster}` has no Kubernetes"))
-            .hint(format!("add it with `rmachine cluster kubernetes {cluster}`"))
+            .hint(format!("add it with `rmachine cluster kubernetes --cluster {cluster}`"))
     })
 }
 

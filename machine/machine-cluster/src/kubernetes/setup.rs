@@ -162,7 +162,7 @@ pub fn install(
     let mut plan = plan(context, name, request)?;
     if plan.managers.is_empty() {
         return Err(Failure::new(format!("no machine of cluster `{name}` runs")).hint(format!(
-            "start it with `rmachine cluster start {name}`, or add some with `rmachine create --cluster {name} --kubernetes NAME …`"
+            "start it with `rmachine cluster start --cluster {name}`, or add some with `rmachine create --cluster {name} --kubernetes NAME …`"
         )));
     }
     let quorum = quorum::require_majority(context, &stored)?.quorum;
@@ -185,7 +185,7 @@ pub fn install(
     let programs = fetch(context, request, version, plan.survey.lacking.clone())?;
     apply(context, name, &plan, voters, &programs, limit).map_err(|failure| {
         let again = format!(
-            "the machines are kept; `rmachine cluster kubernetes {name}` with the same flags continues, and \
+            "the machines are kept; `rmachine cluster kubernetes --cluster {name}` with the same flags continues, and \
              `--kubernetes-flag PROGRAM=` removes flags that a program refuses"
         );
         let hint = if failure.hint.is_empty() { again } else { format!("{}\nhint: {again}", failure.hint) };
@@ -282,7 +282,7 @@ pub fn add_nodes(context: &Context, name: &MachineName, added: &[MachineName]) -
         control_plane(context, name)?.into_iter().partition(|machine| added.contains(&machine.record.name));
     if !old.iter().any(|machine| super::cluster_of(machine).is_some()) {
         eprintln!("warning: no machine of cluster `{name}` has its Kubernetes any more");
-        eprintln!("hint: `rmachine cluster kubernetes {name}` installs it again");
+        eprintln!("hint: `rmachine cluster kubernetes --cluster {name}` installs it again");
         return Ok(());
     }
     let managers = new.iter().map(manager).collect::<Result<Vec<_>, _>>()?;

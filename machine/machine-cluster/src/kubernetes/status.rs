@@ -75,8 +75,9 @@ pub fn report(
     }
     let mut health = Health::default();
     if !is_installed {
-        problems
-            .push(format!("Kubernetes is not installed yet: `rmachine cluster kubernetes {name}` continues"));
+        problems.push(format!(
+            "Kubernetes is not installed yet: `rmachine cluster kubernetes --cluster {name}` continues"
+        ));
     } else if has_quorum {
         let mut machines = control_plane(context, name).unwrap_or_default();
         machines.retain(|machine| machine.state(STATE_TIMEOUT).is_ok_and(|state| state == State::Running));
@@ -127,7 +128,7 @@ pub(super) fn unencrypted(stored: &Cluster, settings: &Settings) -> Option<Strin
     (has_public && settings.network == Network::Builtin && !settings.is_encrypted()).then(|| {
         format!(
             "traffic between pods is not encrypted, and the machines reach each other at public addresses: run \
-             `rmachine cluster kubernetes {} --kubernetes-encryption on`",
+             `rmachine cluster kubernetes --cluster {} --kubernetes-encryption on`",
             stored.name
         )
     })

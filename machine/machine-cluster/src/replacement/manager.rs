@@ -34,7 +34,7 @@ impl Manager {
             let cluster = machine.record.host_options.cluster.as_ref().map_or("CLUSTER", MachineName::as_str);
             eprintln!(
                 "warning: /var/lib/fleet/tls/{} on `{name}` cannot be read, so what only that machine knew to be revoked \
-                 becomes valid again; afterwards, check `rmachine cluster user ls {cluster}` and `rmachine cluster cert ls {cluster}`",
+                 becomes valid again; afterwards, check `rmachine cluster user ls --cluster {cluster}` and `rmachine cluster cert ls --cluster {cluster}`",
                 file.escape_debug()
             );
         }

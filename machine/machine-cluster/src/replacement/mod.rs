@@ -227,14 +227,14 @@ fn reject_removed(
 fn warn_of_credentials(cluster: &MachineName, suspended: &[String], backup: &Admissions, present: &Present) {
     if !suspended.is_empty() {
         eprintln!(
-            "warning: these users of the backup need a new token from `rmachine cluster user add {cluster} NAME`, because \
+            "warning: these users of the backup need a new token from `rmachine cluster user add --cluster {cluster} NAME`, because \
              they may have been removed since: {}",
             suspended.join(", ")
         );
     }
     if backup.has_applications() && !backup.is_same_swarm(&present.admissions) {
         eprintln!(
-            "warning: a certificate that another workstation revoked may be valid again: see `rmachine cluster cert ls {cluster}`"
+            "warning: a certificate that another workstation revoked may be valid again: see `rmachine cluster cert ls --cluster {cluster}`"
         );
     }
 }

@@ -266,7 +266,7 @@ pub(super) fn forget(
         machine.host_options.cluster = None;
         context.store.save(&machine)?;
         eprintln!(
-            "note: `{name}` was removed from cluster `{0}`; if it still exists, `rmachine cluster join {0} {name}` adds it \
+            "note: `{name}` was removed from cluster `{0}`; if it still exists, `rmachine cluster join --cluster {0} {name}` adds it \
              again, and `rmachine rm -f {name}` deletes it with its volumes",
             record.name
         );

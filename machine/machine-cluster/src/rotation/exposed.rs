@@ -38,8 +38,8 @@ pub fn notes(context: &Context, cluster: &MachineName, kv: &Kv) -> Vec<String> {
 fn describe(cluster: &MachineName, marks: &BTreeMap<Vec<u8>, Vec<u8>>, settings: &Settings) -> Vec<String> {
     let has = |mark: &str| marks.contains_key(mark.as_bytes());
     let is = |mark: &str, value: &str| marks.get(mark.as_bytes()).is_some_and(|it| it == value.as_bytes());
-    let rotate = format!("`rmachine cluster rotate {cluster}` replaces them");
-    let set = format!("rmachine cluster backups set {cluster}");
+    let rotate = format!("`rmachine cluster rotate --cluster {cluster}` replaces them");
+    let set = format!("rmachine cluster backups set --cluster {cluster}");
     let mut notes = Vec::new();
     if has(MANAGER) {
         notes.push(format!("a former manager may have kept the cluster's keys: {rotate}"));
@@ -83,10 +83,13 @@ mod tests {
         };
         let rotated = [(RECIPIENT, "age1old"), (BUCKET_KEY, "old")];
         assert_eq!(notes(&rotated, "age1new", "new"), "");
-        assert!(notes(&rotated, "age1old", "new").contains("backups set prod --recipient"));
-        assert!(notes(&rotated, "age1new", "old").contains("backups set prod --to s3://b/p"));
+        assert!(notes(&rotated, "age1old", "new").contains("backups set --cluster prod --recipient"));
+        assert!(notes(&rotated, "age1new", "old").contains("backups set --cluster prod --to s3://b/p"));
         for marks in [&[(MANAGER, "ca"), (OLDER_THAN_CA, "")][..], &[(OLDER_THAN_CA, "")]] {
-            assert_eq!(notes(marks, "age1old", "old").matches("`rmachine cluster rotate prod`").count(), 1);
+            assert_eq!(
+                notes(marks, "age1old", "old").matches("`rmachine cluster rotate --cluster prod`").count(),
+                1
+            );
         }
     }
 }

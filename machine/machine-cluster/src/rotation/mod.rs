@@ -110,7 +110,7 @@ pub fn rotate_with(
             "replacing all keys of cluster `{cluster}` locks out {}",
             losses.join("; ")
         ));
-        plan.risk(question.hint(format!("to go ahead: `rmachine cluster rotate {cluster} -f`")));
+        plan.risk(question.hint(format!("to go ahead: `rmachine cluster rotate --cluster {cluster} -f`")));
     }
     if plan.approve(consent)?.is_none() {
         return Ok(());
@@ -119,7 +119,7 @@ pub fn rotate_with(
         rotation.printer.step("continuing its rotation");
     }
     rotation.run().map_err(|failure| {
-        let again = format!("`rmachine cluster rotate {cluster}` continues from here");
+        let again = format!("`rmachine cluster rotate --cluster {cluster}` continues from here");
         let hint = if failure.hint.is_empty() { again } else { format!("{}\nhint: {again}", failure.hint) };
         failure.within(&format!("the rotation of cluster `{cluster}` is unfinished")).hint(hint)
     })
@@ -185,7 +185,7 @@ impl Rotation<'_> {
         }
         Err(Failure::new(format!("former members would keep the old keys: {names}"))
             .hint(format!(
-                "first add them again with `rmachine cluster join {cluster} {names}`, or delete them with `rmachine rm {names}`"
+                "first add them again with `rmachine cluster join --cluster {cluster} {names}`, or delete them with `rmachine rm {names}`"
             ))
             .code(Failure::CHECK_FAILED))
     }

@@ -40,7 +40,7 @@ pub(super) fn finish(rotation: &Rotation<'_>, ca: &Authority) -> Result<(), Fail
 pub(super) fn warn_of_older(cluster: &MachineName, secrets: &str, managers: &[String]) {
     eprintln!(
         "warning: the key of {secrets} stays, because the release on these managers cannot replace it: {}\n\
-         hint: upgrade them with `rmachine upgrade`, and repeat `rmachine cluster rotate {cluster}`",
+         hint: upgrade them with `rmachine upgrade`, and repeat `rmachine cluster rotate --cluster {cluster}`",
         managers.join(" ")
     );
 }

@@ -86,7 +86,7 @@ fn check_rotated(context: &Context, name: &MachineName, manager: &Manager) -> Re
         return Err(Failure::new(format!(
             "this storage path has the present keys of cluster `{name}`, and needs no login"
         ))
-        .hint(format!("`rmachine cluster hand-over {name}` exchanges them for a login")));
+        .hint(format!("`rmachine cluster hand-over --cluster {name}` exchanges them for a login")));
     }
     let members = cluster::load(context, name)?.members;
     if !members

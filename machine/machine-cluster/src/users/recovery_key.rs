@@ -127,7 +127,9 @@ pub fn log_in(
         return Err(Failure::new(format!(
             "this storage path has other keys or a login for a cluster `{name}`"
         ))
-        .hint(format!("choose another name with --name, or first run `rmachine cluster logout {name}`")));
+        .hint(format!(
+            "choose another name with --name, or first run `rmachine cluster logout --cluster {name}`"
+        )));
     }
     let addresses = manager.map_or_else(|| key.managers.clone(), |host| vec![format!("{host}:{FLEET_PORT}")]);
     let host = super::login::find_manager(&addresses, ca).map_err(|failure| {

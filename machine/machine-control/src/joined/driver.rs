@@ -226,8 +226,12 @@ impl Joined {
             Ok(_) | Err(LinkError::Broken(_) | LinkError::Refused(_)) => Ok(State::Running),
             Err(LinkError::Silent | LinkError::Closed(_) | LinkError::OtherMachine) => Ok(State::Stopped),
             Err(error @ LinkError::NoGateway) => {
-                Err(DriverError::failed(format!("`{}` is out of reach: {error}", self.place.name))
-                    .hint(format!("start them with `rmachine cluster start {}`", self.link.member.cluster)))
+                Err(DriverError::failed(format!("`{}` is out of reach: {error}", self.place.name)).hint(
+                    format!(
+                        "start them with `rmachine cluster start --cluster {}`",
+                        self.link.member.cluster
+                    ),
+                ))
             }
         }
     }

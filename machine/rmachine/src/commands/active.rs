@@ -13,7 +13,7 @@ use crate::commands::ls::{Detail, list};
 #[derive(Debug, Args)]
 pub(crate) struct Active {
     /// Seconds to wait for machines to report their state
-    #[arg(long, short = 't', default_value_t = 10, value_name = "SECONDS")]
+    #[arg(long, short_alias = 't', default_value_t = 10, value_name = "SECONDS")]
     timeout: u64,
 }
 

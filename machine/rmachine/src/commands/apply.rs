@@ -36,6 +36,8 @@ use machine_control::planner::{self, Consent};
 use machine_types::MachineName;
 use volumes::Consequences;
 
+use crate::commands::force::DryRun;
+use crate::commands::printout::Printout;
 use crate::volumes::departure::DestroyVolumes;
 
 /// The maximum number of planning rounds. Repairs take up to four rounds, and a new machine may need more because it
@@ -51,9 +53,8 @@ pub(crate) struct Apply {
     /// File that describes the cluster
     #[arg(default_value = "cluster.yaml")]
     file: PathBuf,
-    /// Print the plan, and change nothing
-    #[arg(long)]
-    dry_run: bool,
+    #[command(flatten)]
+    dry_run: DryRun,
     /// Do not prompt for confirmation
     #[arg(long, short)]
     yes: bool,
@@ -105,6 +106,7 @@ struct Run<'a> {
     context: &'a Context,
     args: &'a Apply,
     input: &'a Input,
+    out: &'a Printout,
     cluster: &'a MachineName,
     timeout: Duration,
     /// Whether to leave out everything but the machines.
@@ -123,20 +125,21 @@ pub(crate) fn run(context: &Context, args: &Apply) -> Result<ExitCode, Failure> 
     let input = &input;
     let cluster = &input.file.name;
     let timeout = Duration::from_secs(args.timeout.into());
-    let run = Run { context, args, input, cluster, timeout, machines_only: args.machines_only };
+    let out = &Printout::new(args.dry_run);
+    let run = Run { context, args, input, out, cluster, timeout, machines_only: args.machines_only };
     scaled_timeout::set(requested_timeout(&run));
     check_access(&run)?;
-    let _lock = if args.dry_run { None } else { Some(lock(context, cluster)?) };
+    let _lock = if args.dry_run.is_set() { None } else { Some(lock(context, cluster)?) };
     if cluster::find(context, cluster)?.is_some() {
         // The store's members may have new addresses, or be behind a firewall that has yet to admit this workstation.
         moved::follow_cluster(context, cluster);
     }
-    let _turn = if args.dry_run { None } else { Some(turn::take(context, cluster, "apply")?) };
+    let _turn = if args.dry_run.is_set() { None } else { Some(turn::take(context, cluster, "apply")?) };
     let _keys = kubernetes::borrowed::keys(context, cluster);
-    match &args.key {
+    out.finish(match &args.key {
         Some(key) => restore::run(&run, key),
         None => converge(&run),
-    }
+    })
 }
 
 /// Plans and performs until the cluster matches its file.
@@ -168,7 +171,7 @@ fn converge(run: &Run<'_>) -> Result<ExitCode, Failure> {
         print(run, &plan, &volumes, &stacks, observed.machines.is_empty());
         volumes.check(run)?;
         stacks.check()?;
-        if args.dry_run {
+        if args.dry_run.is_set() {
             existing::check_in_dry_run(run, &plan)?;
         } else {
             checks::before_plan(run, &plan)?;
@@ -176,7 +179,7 @@ fn converge(run: &Run<'_>) -> Result<ExitCode, Failure> {
         let mut question = planner::Plan::default();
         let declined = Failure::new("the plan was not applied").hint("`--yes` skips the question");
         question.always_ask("Apply this plan?", declined);
-        if question.approve(Consent::new(args.yes, args.dry_run))?.is_none() {
+        if question.approve(Consent::new(args.yes, args.dry_run.is_set()))?.is_none() {
             return exit_code(run, plan.notes.iter().any(Note::is_problem));
         }
         steps::perform(run, &plan, &volumes, observed.voters - observed.serving)?;
@@ -218,15 +221,14 @@ fn check_access(run: &Run<'_>) -> Result<(), Failure> {
 }
 
 fn print(run: &Run<'_>, plan: &Plan, volumes: &Consequences, stacks: &stacks::Preview, is_new: bool) {
-    let cluster = run.cluster;
-    say!("Plan for {}cluster {cluster}:", if is_new { "the new " } else { "" });
-    plan.steps.iter().for_each(|step| say!("  {step}"));
-    volumes.lines().iter().for_each(|line| say!("{line}"));
-    stacks.lines.iter().for_each(|line| say!("{line}"));
+    let Run { out, cluster, .. } = run;
+    out.heading(format_args!("Plan for {}cluster {cluster}:", if is_new { "the new " } else { "" }));
+    plan.steps.iter().for_each(|step| out.step(step));
+    volumes.lines().iter().chain(&stacks.lines).for_each(|line| out.effect(line));
     if plan.is_partial {
-        say!("The rest can be planned only after that.");
+        out.effect("The rest can be planned only after that.");
     }
-    plan.notes.iter().for_each(|note| say!("note: {note}"));
+    plan.notes.iter().for_each(|note| out.note(note));
 }
 
 fn conclude(run: &Run<'_>, plan: &Plan, has_changed: bool) -> Result<ExitCode, Failure> {
@@ -234,7 +236,7 @@ fn conclude(run: &Run<'_>, plan: &Plan, has_changed: bool) -> Result<ExitCode, F
         // The error from this call explains how to regain a quorum.
         quorum::require_majority(run.context, &cluster::load(run.context, run.cluster)?)?;
     }
-    if !run.args.dry_run {
+    if !run.args.dry_run.is_set() {
         digests::publish(run)?;
     }
     let mut notes: Vec<String> = plan.notes.iter().map(ToString::to_string).collect();
@@ -242,7 +244,7 @@ fn conclude(run: &Run<'_>, plan: &Plan, has_changed: bool) -> Result<ExitCode, F
     if !run.machines_only {
         notes.extend(users::notes(run)?);
         notes.extend(stacks::unbuilt(run));
-        let seconds = if run.args.restore && !run.args.dry_run {
+        let seconds = if run.args.restore && !run.args.dry_run.is_set() {
             // No step has waited for the restored services, which may first have to load their images from the bucket.
             eprintln!("Waiting for the restored services");
             run.args.timeout
@@ -256,11 +258,15 @@ fn conclude(run: &Run<'_>, plan: &Plan, has_changed: bool) -> Result<ExitCode, F
         notes.extend(problems);
     }
     if notes.is_empty() && run.machines_only {
-        say!("The machines of cluster {} match {}.", run.cluster, run.args.file.display());
+        run.out.heading(format_args!(
+            "The machines of cluster {} match {}.",
+            run.cluster,
+            run.args.file.display()
+        ));
     } else if notes.is_empty() {
-        say!("Cluster {} matches {}.", run.cluster, run.args.file.display());
+        run.out.heading(format_args!("Cluster {} matches {}.", run.cluster, run.args.file.display()));
     }
-    notes.iter().for_each(|note| say!("note: {note}"));
+    notes.iter().for_each(|note| run.out.note(note));
     exit_code(run, has_problem)
 }
 

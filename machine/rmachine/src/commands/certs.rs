@@ -26,8 +26,8 @@ pub(crate) struct Regenerate {
     #[arg(value_name = "NAME")]
     names: Vec<String>,
     /// Do not prompt for confirmation
-    #[arg(long, short)]
-    force: bool,
+    #[arg(long, short, alias = "force", short_alias = 'f')]
+    yes: bool,
     /// Also create a new client certificate
     #[arg(long)]
     client_certs: bool,
@@ -35,7 +35,7 @@ pub(crate) struct Regenerate {
 
 pub(crate) fn regenerate(context: &Context, args: &Regenerate) -> Result<ExitCode, Failure> {
     let names = all_known(context, &args.names)?;
-    if !args.force && !ask("Regenerate TLS machine certs?  Warning: this is irreversible.")? {
+    if !args.yes && !ask("Regenerate TLS machine certs?  Warning: this is irreversible.")? {
         return Ok(ExitCode::SUCCESS);
     }
     for name in &names {

@@ -28,7 +28,9 @@ use machine_control::context::Context;
 use machine_control::failure::Failure;
 use machine_types::MachineName;
 
-use crate::commands::force::Planned;
+use crate::commands::force::Replacing;
+use crate::commands::format::{Format, Style};
+use crate::commands::status;
 use crate::kubernetes_flags;
 use crate::start::bring_up;
 use crate::table::align;
@@ -43,9 +45,11 @@ pub(crate) struct ClusterArgs {
 #[derive(Debug, Subcommand)]
 enum Action {
     /// Create an empty cluster and its CA; add machines with `create --cluster`
-    Create(Name),
+    Create(New),
     /// List clusters
     Ls(Listing),
+    /// Show the health of a cluster: machines, store, units and volumes
+    Status(Status),
     /// Print the details of a cluster
     Show(Name),
     /// Export a cluster's configuration as a file for `apply`
@@ -57,10 +61,13 @@ enum Action {
     /// Log in to a cluster with a user's token or the recovery key
     Login(login::Login),
     /// Delete this workstation's login to a cluster, which keeps running
-    Logout(Name),
+    Logout(Named),
     /// Save the key with which a new workstation takes over a cluster
     RecoveryKey(login::RecoveryKey),
     /// Exchange the creator's keys for the login of an ordinary administrator
+    #[command(
+        override_usage = "rmachine cluster hand-over [OPTIONS] --cluster <NAME>\n       --recovery-key <FILE> <USER>"
+    )]
     HandOver(login::HandOver),
     /// Show the audit log of changes, logins and denied requests
     Audit(audit::Audit),
@@ -102,7 +109,21 @@ enum Action {
 
 #[derive(Debug, Args)]
 struct Name {
+    /// Name of the cluster [default: the current one]
+    #[arg(long = "cluster", value_name = "NAME", required = false)]
+    name: MachineName,
+}
+
+#[derive(Debug, Args)]
+struct Named {
     /// Name of the cluster
+    #[arg(long = "cluster", value_name = "NAME")]
+    name: MachineName,
+}
+
+#[derive(Debug, Args)]
+struct New {
+    /// Name for the cluster
     name: MachineName,
 }
 
@@ -111,14 +132,22 @@ struct Listing {
     /// Print names only
     #[arg(long, short)]
     quiet: bool,
-    /// Print as json
-    #[arg(long)]
-    format: Option<String>,
+    #[command(flatten)]
+    format: Format,
+}
+
+#[derive(Debug, Args)]
+struct Status {
+    #[command(flatten)]
+    cluster: Name,
+    #[command(flatten)]
+    flags: status::Flags,
 }
 
 #[derive(Debug, Args)]
 struct Token {
-    /// Name of the cluster
+    /// Name of the cluster [default: the current one]
+    #[arg(long = "cluster", value_name = "NAME", required = false)]
     name: MachineName,
     /// Print the token for managers instead of workers
     #[arg(long)]
@@ -130,7 +159,8 @@ struct Token {
 
 #[derive(Debug, Args)]
 struct Join {
-    /// Name of the cluster
+    /// Name of the cluster [default: the current one]
+    #[arg(long = "cluster", value_name = "NAME", required = false)]
     name: MachineName,
     /// Names of machines
     #[arg(required = true, value_name = "MACHINE")]
@@ -148,7 +178,8 @@ struct Join {
 
 #[derive(Debug, Args)]
 struct Kubernetes {
-    /// Name of the cluster
+    /// Name of the cluster [default: the current one]
+    #[arg(long = "cluster", value_name = "NAME", required = false)]
     name: MachineName,
     /// Seconds to wait for each step on a machine
     #[arg(long, default_value_t = kubernetes::setup::STEP_TIMEOUT.as_secs(), value_name = "SECONDS")]
@@ -160,17 +191,19 @@ struct Kubernetes {
 #[derive(Debug, Args)]
 struct Recover {
     /// Name of the cluster
+    #[arg(long = "cluster", value_name = "NAME")]
     name: MachineName,
     /// Manager whose data to use [default: the running one with the newest data]
     #[arg(long, value_name = "MACHINE")]
     from: Option<MachineName>,
     #[command(flatten)]
-    planned: Planned,
+    planned: Replacing,
 }
 
 #[derive(Debug, Args)]
 struct Rotate {
     /// Name of the cluster
+    #[arg(long = "cluster", value_name = "NAME")]
     name: MachineName,
     /// Seconds to wait for the machines to complete each step
     #[arg(long, default_value_t = kubernetes::setup::STEP_TIMEOUT.as_secs(), value_name = "SECONDS")]
@@ -179,7 +212,7 @@ struct Rotate {
     #[arg(long, value_name = "KEY")]
     recipient: Option<String>,
     #[command(flatten)]
-    planned: Planned,
+    planned: Replacing,
 }
 
 impl Action {
@@ -189,8 +222,12 @@ impl Action {
         match self {
             Self::Join(args) => Some((&args.name, "cluster join")),
             Self::Kubernetes(args) => Some((&args.name, "cluster kubernetes")),
-            Self::Recover(args) if !args.planned.dry_run => Some((&args.name, "cluster recover")),
-            Self::Restore(args) if !args.planned.dry_run => Some((&args.name, "cluster restore")),
+            Self::Recover(args) if !args.planned.consent().is_dry_run => {
+                Some((&args.name, "cluster recover"))
+            }
+            Self::Restore(args) if !args.planned.consent().is_dry_run => {
+                Some((&args.name, "cluster restore"))
+            }
             _ => None,
         }
     }
@@ -209,6 +246,7 @@ pub(crate) fn run(context: &Context, args: &ClusterArgs) -> Result<ExitCode, Fai
     match &args.action {
         Action::Create(args) => create(context, &args.name),
         Action::Ls(args) => list(context, args),
+        Action::Status(args) => status::of_cluster(context, &args.cluster.name, &args.flags),
         Action::Show(args) => show(context, &args.name),
         Action::Export(args) => super::apply::export::run(context, args),
         Action::Token(args) => token(context, args),
@@ -282,17 +320,12 @@ fn list(context: &Context, args: &Listing) -> Result<ExitCode, Failure> {
         cluster::all(context)?.iter().for_each(|cluster| roster::sync(context, &cluster.name));
     }
     let clusters = cluster::all(context)?;
-    match args.format.as_deref() {
-        Some("json") => {
+    match args.format.style() {
+        Style::Json => {
             say!("{}", serde_json::to_string_pretty(&clusters).expect("clusters are plain JSON"));
         }
-        Some(other) => {
-            return Err(
-                Failure::new(format!("`{other}` is not a valid format of this list")).hint("use json")
-            );
-        }
-        None if args.quiet => clusters.iter().for_each(|cluster| say!("{}", cluster.name)),
-        None => {
+        Style::Table if args.quiet => clusters.iter().for_each(|cluster| say!("{}", cluster.name)),
+        Style::Table => {
             let mut lines = vec![["NAME", "MACHINES", "NETWORK", "DISCOVERY"].map(str::to_owned).to_vec()];
             lines.extend(clusters.iter().map(|cluster| {
                 let discovery = if cluster.discovery.is_empty() { "-" } else { &cluster.discovery };

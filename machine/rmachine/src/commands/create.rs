@@ -133,10 +133,12 @@ fn run_with(
     if has_firewall {
         machine_cluster::ports::warn_of_outsiders(context, &cluster);
         eprintln!(
-            "hint: the cluster's firewall closes published ports until you open them: `rmachine cluster port add {cluster} 80`"
+            "hint: the cluster's firewall closes published ports until you open them: `rmachine cluster port add --cluster {cluster} 80`"
         );
     } else if lacks_firewall {
-        eprintln!("hint: these machines have no firewall until `rmachine cluster harden {cluster}`");
+        eprintln!(
+            "hint: these machines have no firewall until `rmachine cluster harden --cluster {cluster}`"
+        );
     }
     drop(locks);
     // `apply` does this itself, once the new machines have their labels.

@@ -13,7 +13,9 @@ use machine_control::context::Context;
 use machine_control::failure::{self, Failure};
 use machine_types::MachineName;
 
-use super::tools::only_cluster;
+use crate::commands::force::DryRun;
+use crate::commands::printout::Printout;
+use crate::current::named_or_current;
 use crate::deploy::images::Resolve;
 use crate::deploy::project::{self, Project};
 use crate::deploy::record::Owner;
@@ -28,12 +30,11 @@ const MAX_PLANS: usize = 5;
 pub(crate) struct Deploy {
     #[command(flatten)]
     project: Project,
-    /// Name of the cluster [default: the only cluster]
+    /// Name of the cluster [default: the current one]
     #[arg(long, value_name = "NAME")]
     cluster: Option<MachineName>,
-    /// Print the plan, and change nothing
-    #[arg(long)]
-    dry_run: bool,
+    #[command(flatten)]
+    dry_run: DryRun,
     /// Do not prompt for confirmation
     #[arg(long, short)]
     yes: bool,
@@ -59,7 +60,12 @@ pub(crate) struct Deploy {
 }
 
 pub(crate) fn run(context: &Context, args: &Deploy) -> Result<ExitCode, Failure> {
-    let cluster = &only_cluster(context, args.cluster.as_ref())?;
+    let out = Printout::new(args.dry_run);
+    out.finish(deploy(context, args, &out))
+}
+
+fn deploy(context: &Context, args: &Deploy, out: &Printout) -> Result<ExitCode, Failure> {
+    let cluster = &named_or_current(context, args.cluster.as_ref())?;
     let role = users::role(&context.store.cluster(cluster)).unwrap_or(Role::Admin);
     if role == Role::Read {
         return Err(Failure::new(role.refusal("`deploy`", Role::Deploy)));
@@ -81,11 +87,11 @@ pub(crate) fn run(context: &Context, args: &Deploy) -> Result<ExitCode, Failure>
                  `--take-over`",
             ));
         }
-        let has_work = review(&swarm, &stack, &prepared, args)?;
+        let has_work = review(&swarm, &stack, &prepared, args, out)?;
         if !has_work {
-            return conclude(&swarm, name, &prepared);
+            return conclude(&swarm, name, &prepared, out);
         }
-        if args.dry_run {
+        if args.dry_run.is_set() {
             return Ok(ExitCode::SUCCESS);
         }
         if !args.yes && !ask("Deploy?")? {
@@ -115,7 +121,7 @@ pub(crate) fn run(context: &Context, args: &Deploy) -> Result<ExitCode, Failure>
         report_addresses(&swarm, name);
         return Ok(ExitCode::SUCCESS);
     }
-    conclude(&swarm, name, &prepared)
+    conclude(&swarm, name, &prepared, out)
 }
 
 impl Deploy {
@@ -153,31 +159,43 @@ fn is_of_cluster_file(
 }
 
 /// Prints the plan, and fails if it has problems. Returns whether there is anything to do.
-fn review(swarm: &Swarm<'_>, stack: &Stack, prepared: &Prepared<'_>, args: &Deploy) -> Result<bool, Failure> {
+fn review(
+    swarm: &Swarm<'_>,
+    stack: &Stack,
+    prepared: &Prepared<'_>,
+    args: &Deploy,
+    out: &Printout,
+) -> Result<bool, Failure> {
     let steps = steps(stack, prepared, args);
     let has_work = !steps.is_empty();
     let mut problems = prepared.problems.clone();
     if has_work {
         let effects = prepared.volume_effects()?;
         let article = if prepared.is_new() { "the new " } else { "" };
-        say!("Plan for {article}stack {} on cluster {}:", stack.deployment.name, swarm.cluster);
-        steps.iter().for_each(|line| say!("  {line}"));
-        effects.iter().for_each(|effect| say!("volume: {}", effect.describe()));
+        out.heading(format_args!(
+            "Plan for {article}stack {} on cluster {}:",
+            stack.deployment.name, swarm.cluster
+        ));
+        steps.iter().for_each(|line| out.step(line));
+        effects.iter().for_each(|effect| out.effect(format_args!("volume: {}", effect.describe())));
         if prepared.has_changes() {
-            stack.deployment.notes.iter().for_each(|note| say!("note: {note}"));
+            stack.deployment.notes.iter().for_each(|note| out.note(note));
         }
         let refusals = effects.iter().filter_map(|effect| effect.refusal(&args.start_empty));
         problems.extend(refusals.map(|refusal| failure::one_line(&refusal)));
         for name in args.start_empty.iter().filter(|name| !effects.iter().any(|it| it.accepts_flag_for(name)))
         {
-            say!("warning: no volume `{name}` starts empty, so its flag has no effect");
+            out.warning(format_args!("no volume `{name}` starts empty, so its flag has no effect"));
         }
     }
-    prepared.notes.iter().for_each(|note| say!("note: {note}"));
+    prepared.notes.iter().for_each(|note| out.note(note));
     if !args.prune {
-        prepared.surplus().iter().for_each(|name| say!("note: `--prune` would remove service {name}"));
+        prepared
+            .surplus()
+            .iter()
+            .for_each(|name| out.note(format_args!("`--prune` would remove service {name}")));
     }
-    stack.warnings.iter().chain(&prepared.warnings).for_each(|warning| say!("warning: {warning}"));
+    stack.warnings.iter().chain(&prepared.warnings).for_each(|warning| out.warning(warning));
     if problems.is_empty() { Ok(has_work) } else { Err(project::refusal(problems)) }
 }
 
@@ -217,9 +235,16 @@ fn report_addresses(swarm: &Swarm<'_>, name: &str) {
 
 /// Ends a run that has had nothing to change. It fails if a service is down, because repeating a command must not turn
 /// its failure into a success.
-fn conclude(swarm: &Swarm<'_>, name: &str, prepared: &Prepared<'_>) -> Result<ExitCode, Failure> {
-    say!("Stack {name} is up to date.");
-    report_addresses(swarm, name);
+fn conclude(
+    swarm: &Swarm<'_>,
+    name: &str,
+    prepared: &Prepared<'_>,
+    out: &Printout,
+) -> Result<ExitCode, Failure> {
+    out.heading(format_args!("Stack {name} is up to date."));
+    if !out.is_json() {
+        report_addresses(swarm, name);
+    }
     match &prepared.down()[..] {
         [] => Ok(ExitCode::SUCCESS),
         names => Err(Failure::new(format!("not all tasks of {} are running", names.join(", ")))

@@ -6,7 +6,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 use std::{fs, thread};
 
-use clap::{Args, ValueEnum};
+use clap::Args;
 use machine_control::context::Context;
 use machine_control::engine;
 use machine_control::failure::Failure;
@@ -17,6 +17,7 @@ use machine_types::{MachineName, State};
 use serde::Serialize;
 use serde_json::Value;
 
+use crate::commands::format::{Format, Style};
 use crate::table::align;
 
 const STATE_LIMIT: Duration = Duration::from_secs(5);
@@ -26,15 +27,8 @@ const ENGINE_LIMIT: Duration = Duration::from_secs(60);
 /// Flags of `df`.
 #[derive(Debug, Args)]
 pub(crate) struct Df {
-    /// Output format; sizes in JSON are bytes
-    #[arg(long, default_value = "table")]
+    #[command(flatten)]
     format: Format,
-}
-
-#[derive(Clone, Copy, Debug, ValueEnum)]
-enum Format {
-    Table,
-    Json,
 }
 
 #[derive(Debug, Serialize)]
@@ -92,9 +86,9 @@ struct Objects {
 
 pub(crate) fn run(context: &Context, args: &Df) -> Result<ExitCode, Failure> {
     let usage = measure(context)?;
-    match args.format {
-        Format::Json => say!("{}", serde_json::to_string(&usage).expect("it is plain JSON")),
-        Format::Table => put!("{}", table(&usage)),
+    match args.format.style() {
+        Style::Json => say!("{}", serde_json::to_string(&usage).expect("it is plain JSON")),
+        Style::Table => put!("{}", table(&usage)),
     }
     Ok(ExitCode::SUCCESS)
 }

@@ -16,6 +16,8 @@ use machine_control::ignition;
 use machine_control::tasks::runtime;
 use machine_types::MachineName;
 
+use crate::commands::format::{Format, Style};
+
 /// Arguments of `discovery`.
 #[derive(Debug, Args)]
 pub(crate) struct Discovery {
@@ -30,6 +32,7 @@ enum Action {
     /// Run a token service, until Ctrl-C
     Serve(Serve),
     /// List the machines registered at a discovery URL
+    #[command(name = "ls", alias = "list")]
     List(List),
     /// Write an Ignition config that makes machines form or join a cluster
     Config(Config),
@@ -98,6 +101,8 @@ struct List {
     /// token://ID, token://HOST:PORT/ID, file:///PATH, nodes://A,B or
     /// etcd://HOST/PREFIX
     url: String,
+    #[command(flatten)]
+    format: Format,
 }
 
 pub(crate) fn run(context: &Context, args: &Discovery) -> Result<ExitCode, Failure> {
@@ -107,8 +112,11 @@ pub(crate) fn run(context: &Context, args: &Discovery) -> Result<ExitCode, Failu
         Action::Config(args) => config(context, args),
         Action::Adopt(args) => adopt(context, args),
         Action::List(args) => {
-            for entry in entries(&source(context, &args.url)?)? {
-                say!("{entry}");
+            let entries =
+                Vec::from_iter(entries(&source(context, &args.url)?)?.iter().map(ToString::to_string));
+            match args.format.style() {
+                Style::Table => entries.iter().for_each(|entry| say!("{entry}")),
+                Style::Json => say!("{:#}", serde_json::Value::from(entries)),
             }
             Ok(ExitCode::SUCCESS)
         }

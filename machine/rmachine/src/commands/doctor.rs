@@ -8,34 +8,28 @@ mod verdicts;
 
 use std::process::ExitCode;
 
-use clap::{Args, ValueEnum};
+use clap::Args;
 use machine_control::context::Context;
 use machine_control::failure::Failure;
 use serde_json::json;
 use verdicts::{Level, Verdict};
 
 use crate::colour::red;
+use crate::commands::format::{Format, Style};
 
 /// Flags of `doctor`.
 #[derive(Debug, Args)]
 pub(crate) struct Doctor {
-    /// Output format
-    #[arg(long, value_enum, default_value = "table")]
+    #[command(flatten)]
     format: Format,
-}
-
-#[derive(Clone, Copy, Debug, ValueEnum)]
-enum Format {
-    Table,
-    Json,
 }
 
 pub(crate) fn run(context: &Context, args: &Doctor) -> Result<ExitCode, Failure> {
     let verdicts = verdicts::judge(&facts::gather(&context.store));
     let is_healthy = verdicts.iter().all(|it| it.status != Level::Error);
-    match args.format {
-        Format::Table => verdicts.iter().for_each(print),
-        Format::Json => say!("{:#}", json!({ "Healthy": is_healthy, "Checks": verdicts })),
+    match args.format.style() {
+        Style::Table => verdicts.iter().for_each(print),
+        Style::Json => say!("{:#}", json!({ "Healthy": is_healthy, "Checks": verdicts })),
     }
     Ok(if is_healthy { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }

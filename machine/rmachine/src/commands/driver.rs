@@ -14,10 +14,12 @@ use machine_control::{drivers, ignition};
 use machine_core::contract::{self, Subject};
 use machine_core::driver::Cancel;
 use machine_types::Progress;
+use serde_json::{Value, json};
 use uuid::Uuid;
 
 use crate::commands::create::Create;
 use crate::commands::create::prepare::prepare;
+use crate::commands::format::Format;
 
 /// Arguments of `driver`.
 #[derive(Debug, Args)]
@@ -29,7 +31,7 @@ pub(crate) struct DriverArgs {
 #[derive(Debug, Subcommand)]
 enum DriverCommand {
     /// List the drivers that `create -d` accepts
-    Ls,
+    Ls(Format),
     /// Test a driver: create, stop, start, kill and remove one real machine
     Check {
         /// Name of the driver
@@ -42,14 +44,18 @@ enum DriverCommand {
 
 pub(crate) fn run(context: &Context, args: &DriverArgs) -> Result<ExitCode, Failure> {
     match &args.command {
-        DriverCommand::Ls => list(),
+        DriverCommand::Ls(format) => list(*format),
         DriverCommand::Check { driver, flags } => check(context, &create_args(driver, flags)?)?,
     }
     Ok(ExitCode::SUCCESS)
 }
 
-fn list() {
+fn list(format: Format) {
     let drivers: Vec<_> = drivers::all().iter().map(|kind| kind.info()).collect();
+    if format.is_json() {
+        let rows = drivers.iter().map(|driver| json!({ "Name": driver.name, "Description": driver.summary }));
+        return say!("{:#}", Value::from_iter(rows));
+    }
     let width = drivers.iter().map(|driver| driver.name.len()).max().unwrap_or_default();
     say!("{:width$}   DESCRIPTION", "NAME");
     for driver in drivers {

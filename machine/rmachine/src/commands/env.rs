@@ -89,7 +89,7 @@ pub(crate) fn cluster_variables(
         return Err(match (first, quorum) {
             (None, Some(quorum)) => no_majority(&quorum).hint(moved::advice(context, &quorum)),
             (None, None) => Failure::new(format!("no machine of cluster `{cluster}` runs"))
-                .hint(format!("start them with `rmachine cluster start {cluster}`")),
+                .hint(format!("start them with `rmachine cluster start --cluster {cluster}`")),
             (Some(name), _) => Failure::new(format!(
                 "`{name}`, of cluster `{cluster}`, does not run, or has no kv and fleet yet"
             ))

@@ -38,8 +38,8 @@ pub(crate) struct Export {
     /// File to write, or - for the standard output
     file: PathBuf,
     /// Replace the file if it exists
-    #[arg(long, short)]
-    force: bool,
+    #[arg(long, alias = "force", short_alias = 'f')]
+    overwrite: bool,
 }
 
 /// The description of the machine in an export. It contains no keys, and nothing specific to this workstation.
@@ -73,7 +73,7 @@ pub(crate) fn run(context: &Context, args: &Export) -> Result<ExitCode, Failure>
     refuse_unfinished(&machine)?;
     refuse_member(&machine, "a second one like it")?;
     identity::require(context, &machine)?;
-    let mut target = Target::open(&args.file, args.force)?;
+    let mut target = Target::open(&args.file, args.overwrite)?;
     let printer = Printer::new(&name);
     // Export a copy of the disk, because a running machine would change the original while it is being read.
     let mut copy = None;
@@ -156,7 +156,7 @@ impl Target {
         }
         if path.exists() && !force {
             return Err(Failure::new(format!("{} exists already", path.display()))
-                .hint("choose another name, or replace it with `--force`"));
+                .hint("choose another name, or replace it with `--overwrite`"));
         }
         let name =
             path.file_name().ok_or_else(|| Failure::new(format!("{} names no file", path.display())))?;

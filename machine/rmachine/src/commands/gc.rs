@@ -16,6 +16,8 @@ use selection::Selection;
 use uuid::Uuid;
 
 use crate::aftermath::leftovers;
+use crate::commands::force::DryRun;
+use crate::commands::printout::Printout;
 use crate::driver_flags::DriverFlags;
 
 /// Flags of `gc`.
@@ -32,11 +34,10 @@ pub(crate) struct Gc {
     /// Forget the machines that `rm -f` could not remove, instead of retrying
     #[arg(long, conflicts_with = "driver")]
     forget: bool,
-    /// Only list what would be removed
-    #[arg(long, short = 'n')]
-    dry_run: bool,
+    #[command(flatten)]
+    dry_run: DryRun,
     /// Do not prompt for confirmation
-    #[arg(short)]
+    #[arg(long, short)]
     yes: bool,
     #[command(flatten)]
     driver_flags: DriverFlags<false>,
@@ -160,10 +161,13 @@ pub(super) fn ids_in_use(context: &Context) -> Result<BTreeSet<Uuid>, Failure> {
 }
 
 fn confirm(args: &Gc, lines: Vec<String>) -> Result<bool, Failure> {
+    let out = Printout::new(args.dry_run);
+    lines.iter().for_each(|line| out.item(line));
+    out.finish(Ok(()))?;
     if lines.is_empty() {
         eprintln!("Nothing to remove");
         return Ok(false);
     }
-    say!("{}", lines.join("\n"));
-    Ok(!args.dry_run && (args.yes || ask(if args.forget { "Forget these?" } else { "Remove these?" })?))
+    Ok(!args.dry_run.is_set()
+        && (args.yes || ask(if args.forget { "Forget these?" } else { "Remove these?" })?))
 }

@@ -17,6 +17,7 @@ use machine_control::context::Context;
 use machine_control::failure::Failure;
 use machine_store::Image;
 
+use crate::commands::format::{Format, Style};
 use crate::image;
 use crate::table::align;
 
@@ -31,9 +32,8 @@ pub(crate) struct ImageArgs {
 enum Command {
     /// List host images
     Ls {
-        /// Output format: table or json
-        #[arg(long, default_value = "table")]
-        format: String,
+        #[command(flatten)]
+        format: Format,
     },
     /// Add a host image from a directory
     Add {
@@ -92,7 +92,7 @@ enum Command {
 
 pub(crate) fn run(context: &Context, args: &ImageArgs) -> Result<ExitCode, Failure> {
     match &args.command {
-        Command::Ls { format } => ls(context, format)?,
+        Command::Ls { format } => ls(context, format.style())?,
         Command::Add { dir } => say!("{}", Image::add(&context.store, dir)?.id),
         Command::Build { source, arch, flavor } => {
             let flavor = if flavor == Flavor::Metal.name() { Flavor::Metal } else { Flavor::Vm };
@@ -129,14 +129,14 @@ fn pull(context: &Context, url: Option<&str>, arch: Option<Arch>) -> Result<Imag
     image::fetch(context, &url, arch)
 }
 
-fn ls(context: &Context, format: &str) -> Result<(), Failure> {
+fn ls(context: &Context, style: Style) -> Result<(), Failure> {
     let images = Image::list(&context.store)?;
     let users = users(context)?;
     let used_by = |image: &Image| -> Vec<&str> {
         users.iter().filter(|(_, id)| *id == image.id).map(|(name, _)| name.as_str()).collect()
     };
-    match format {
-        "json" => {
+    match style {
+        Style::Json => {
             let value: Vec<_> = images
                 .iter()
                 .map(|image| {
@@ -149,7 +149,7 @@ fn ls(context: &Context, format: &str) -> Result<(), Failure> {
                 .collect();
             say!("{}", serde_json::Value::from(value));
         }
-        "table" => {
+        Style::Table => {
             let header = ["ID", "VERSION", "KERNEL", "ARCH", "SIZE", "USED BY"];
             let mut lines = vec![header.map(str::to_owned).to_vec()];
             lines.extend(images.iter().map(|image| {
@@ -171,7 +171,6 @@ fn ls(context: &Context, format: &str) -> Result<(), Failure> {
             }
             put!("{}", align(&lines));
         }
-        other => return Err(Failure::new(format!("`{other}` is not a valid format: use table or json"))),
     }
     Ok(())
 }

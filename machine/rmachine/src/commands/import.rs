@@ -30,7 +30,7 @@ pub(crate) struct Import {
     /// File that `rmachine export` wrote, or - for the standard input
     file: PathBuf,
     /// Name for the machine [default: its original name]
-    #[arg(long, short)]
+    #[arg(long, short_alias = 'n')]
     name: Option<MachineName>,
     /// Start the imported machine
     #[arg(long)]

@@ -12,8 +12,11 @@ use machine_types::MachineName;
 /// Flags of `kubeconfig`.
 #[derive(Debug, Args)]
 pub(crate) struct Kubeconfig {
-    /// Name of the cluster [default: the only one with Kubernetes]
-    #[arg(value_name = "CLUSTER")]
+    /// Name of the cluster [default: the current one, or the only one with Kubernetes]
+    #[arg(long, value_name = "NAME")]
+    cluster: Option<MachineName>,
+    /// The former spelling of `--cluster`, which existing kubeconfigs use too.
+    #[arg(hide = true, conflicts_with = "cluster")]
     name: Option<MachineName>,
     /// Print a kubeconfig with the key embedded, instead of updating your kubeconfig
     #[arg(long)]
@@ -24,7 +27,8 @@ pub(crate) struct Kubeconfig {
 }
 
 pub(crate) fn run(context: &Context, args: &Kubeconfig) -> Result<ExitCode, Failure> {
-    let name = args.name.clone().map_or_else(|| only_cluster(context), Ok)?;
+    let name =
+        args.cluster.clone().or_else(|| args.name.clone()).map_or_else(|| default_cluster(context), Ok)?;
     // kubectl asks for the credential at each call, and must not wait for machines that are off.
     if !args.credential {
         moved::find_members(context, &name);
@@ -40,7 +44,7 @@ pub(crate) fn run(context: &Context, args: &Kubeconfig) -> Result<ExitCode, Fail
     Ok(ExitCode::SUCCESS)
 }
 
-fn only_cluster(context: &Context) -> Result<MachineName, Failure> {
+fn default_cluster(context: &Context) -> Result<MachineName, Failure> {
     let mut names = Vec::new();
     for kept in cluster::all(context)? {
         if kubernetes::installed(context, &kept.name)?.is_some()
@@ -49,6 +53,9 @@ fn only_cluster(context: &Context) -> Result<MachineName, Failure> {
             names.push(kept.name);
         }
     }
+    if let Some(name) = crate::current::of_docker(context).filter(|name| names.contains(name)) {
+        return Ok(name);
+    }
     match names.as_slice() {
         [name] => Ok(name.clone()),
         [] => Err(Failure::new("no cluster has Kubernetes")
@@ -56,7 +63,7 @@ fn only_cluster(context: &Context) -> Result<MachineName, Failure> {
         _ => {
             let names: Vec<&str> = names.iter().map(MachineName::as_str).collect();
             Err(Failure::new("several clusters have Kubernetes")
-                .hint(format!("name one: {}", names.join(", "))))
+                .hint(format!("choose one with `--cluster NAME`: {}", names.join(", "))))
         }
     }
 }

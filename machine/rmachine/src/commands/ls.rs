@@ -34,11 +34,14 @@ pub(crate) struct Ls {
     #[arg(long, value_name = "KEY=VALUE")]
     filter: Vec<String>,
     /// Seconds to wait for machines to report their state
-    #[arg(long, short = 't', default_value_t = 10, value_name = "SECONDS")]
+    #[arg(long, short_alias = 't', default_value_t = 10, value_name = "SECONDS")]
     timeout: u64,
-    /// Output format: json or a Go template (`table …` adds a header)
+    /// Print with this Go template (`table …` adds a header)
     #[arg(long, short, value_name = "TEMPLATE")]
     format: Option<String>,
+    /// Print as JSON
+    #[arg(long, conflicts_with = "format")]
+    json: bool,
 }
 
 const DEFAULT_FORMAT: &str = "table {{.Name}}\t{{.Active}}\t{{.DriverName}}\t{{.State}}\t{{.URL}}\t{{.Swarm}}\t{{.DockerVersion}}\t{{.Error}}";
@@ -89,6 +92,7 @@ pub(crate) fn run(context: &Context, args: &Ls) -> Result<ExitCode, Failure> {
         return Ok(ExitCode::SUCCESS);
     }
     let format = match args.format.as_deref().map(str::trim) {
+        _ if args.json => "json",
         None | Some("table") => DEFAULT_FORMAT,
         Some(word) if OTHER_FORMATS.contains(&word.to_lowercase().as_str()) => {
             return Err(Failure::new(format!("machines cannot be listed as {word}"))
@@ -122,7 +126,7 @@ pub(crate) fn run(context: &Context, args: &Ls) -> Result<ExitCode, Failure> {
     } else {
         put!("{}", show(format, &items, &all)?);
     }
-    if args.format.is_none() && !args.quiet {
+    if args.format.is_none() && !args.json && !args.quiet {
         let running = items.iter().filter(|item| item.state == State::Running);
         for machine in running.filter_map(|item| Machine::load(context, &item.name).ok()) {
             ports::warnings(&machine).iter().for_each(|warning| eprintln!("warning: {warning}"));

@@ -20,6 +20,7 @@ pub(crate) mod driver;
 pub(crate) mod env;
 pub(crate) mod export;
 pub(crate) mod force;
+mod format;
 pub(crate) mod gc;
 pub(crate) mod image;
 pub(crate) mod import;
@@ -33,6 +34,7 @@ pub(crate) mod mount;
 pub(crate) mod pause;
 pub(crate) mod port;
 pub(crate) mod power;
+mod printout;
 pub(crate) mod prune;
 pub(crate) mod pxe;
 pub(crate) mod reinstall;
@@ -243,7 +245,7 @@ commands! {
     Upgrade(upgrade::Upgrade) => upgrade::run,
     /// Print the URL of a machine's engine
     Url(show::One) => show::url,
-    /// Point docker at a machine, in all terminals and editors
+    /// Point docker at a machine, and make its cluster the current one
     Use(use_machine::Use) => use_machine::run,
     /// Print the version of rmachine, or of a machine's engine
     Version(show::Optional) => show::version,

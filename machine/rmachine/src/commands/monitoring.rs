@@ -16,12 +16,12 @@ use machine_store::{is_there, write_atomic};
 use machine_types::MachineName;
 use time::OffsetDateTime;
 
-use crate::commands::tools::only_cluster;
+use crate::current::named_or_current;
 
 /// Arguments of `monitoring`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Monitoring {
-    /// Cluster to monitor [default: the only cluster]
+    /// Cluster to monitor [default: the current one]
     #[arg(long, value_name = "NAME")]
     cluster: Option<MachineName>,
     /// Output directory [default: NAME-monitoring]
@@ -30,7 +30,7 @@ pub(crate) struct Monitoring {
 }
 
 pub(crate) fn run(context: &Context, args: &Monitoring) -> Result<ExitCode, Failure> {
-    let name = only_cluster(context, args.cluster.as_ref())?;
+    let name = named_or_current(context, args.cluster.as_ref())?;
     let directory = args.output.clone().unwrap_or_else(|| format!("{name}-monitoring").into());
     let [configuration, dashboard] =
         ["prometheus.yml", &format!("{name}-grafana.json")].map(|it| directory.join(it));

@@ -17,6 +17,7 @@ use machine_types::State;
 use machine_workstation::directories::{self, Attached};
 use machine_workstation::socket::{self, exposed};
 
+use crate::commands::format::{Format, Style};
 use crate::table::align;
 
 const STATE_LIMIT: Duration = Duration::from_secs(5);
@@ -31,9 +32,8 @@ pub(crate) struct Mount {
     /// With --unmount, stop sharing even if running containers use the directory
     #[arg(long, short, requires = "unmount")]
     force: bool,
-    /// Output format: table or json
-    #[arg(long, default_value = "table")]
-    format: String,
+    #[command(flatten)]
+    format: Format,
     /// Local directory to share, followed by the name of the machine.
     /// PATH is the mount point in the machine, and defaults to the same path as DIR.
     /// With only NAME, list the machine's shared directories
@@ -45,7 +45,9 @@ pub(crate) fn run(context: &Context, args: &Mount) -> Result<ExitCode, Failure> 
     let answer = if args.force { Answer::Yes } else { Answer::Open };
     let is_machine = |word: &str| word.parse().is_ok_and(|name| context.store.exists(&name));
     match &in_order(&args.words, is_machine)[..] {
-        [name] if !args.unmount && !is_of_a_machine(context, name) => list(context, name, &args.format)?,
+        [name] if !args.unmount && !is_of_a_machine(context, name) => {
+            list(context, name, args.format.style())?
+        }
         [dir, name] if args.unmount => unmount(context, dir, name, answer)?,
         [dir, name] if !is_of_a_machine(context, dir) => mount(context, dir, name)?,
         [_] if args.unmount => {
@@ -133,7 +135,7 @@ fn unmount(context: &Context, dir: &str, name: &str, answer: Answer) -> Result<(
     Ok(())
 }
 
-fn list(context: &Context, name: &str, format: &str) -> Result<(), Failure> {
+fn list(context: &Context, name: &str, style: Style) -> Result<(), Failure> {
     let machine = Machine::load(context, &known(name)?)?;
     let all = machine.driver.directories();
     let is_on = machine.state(STATE_LIMIT)? != State::Stopped;
@@ -145,8 +147,8 @@ fn list(context: &Context, name: &str, format: &str) -> Result<(), Failure> {
         directories::State::Connected => "waiting".to_owned(),
         _ => "not served".to_owned(),
     };
-    match format {
-        "json" => {
+    match style {
+        Style::Json => {
             let row = |directory: &Directory| {
                 let mut row = serde_json::to_value(directory).expect("a directory is plain JSON");
                 row["State"] = state(directory).into();
@@ -155,7 +157,7 @@ fn list(context: &Context, name: &str, format: &str) -> Result<(), Failure> {
             let rows: Vec<_> = all.iter().map(row).collect();
             say!("{}", serde_json::to_string_pretty(&rows).expect("plain JSON"));
         }
-        "table" => {
+        Style::Table => {
             let header = ["HERE", "ON THE MACHINE", "MAY", "STATE"].map(str::to_owned).to_vec();
             let row = |directory: &Directory| {
                 let may = if directory.read_only { "read" } else { "write" };
@@ -165,7 +167,6 @@ fn list(context: &Context, name: &str, format: &str) -> Result<(), Failure> {
             let rows: Vec<_> = std::iter::once(header).chain(all.iter().map(row)).collect();
             put!("{}", align(&rows));
         }
-        other => return Err(Failure::new(format!("`{other}` is not a valid format: use table or json"))),
     }
     Ok(())
 }

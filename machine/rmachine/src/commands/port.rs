@@ -14,6 +14,7 @@ use machine_core::published::MachinePort;
 use machine_workstation::ports::{ContainerPort, OWN, Request, call_companion, here};
 use serde_json::{Value, json};
 
+use crate::commands::format::{Format, Style};
 use crate::table::align;
 
 /// Arguments of `port`.
@@ -48,9 +49,8 @@ struct Change {
 struct List {
     /// Name of the machine [default: default]
     name: Option<String>,
-    /// Output format: table or json
-    #[arg(long, default_value = "table")]
-    format: String,
+    #[command(flatten)]
+    format: Format,
 }
 
 pub(crate) fn run(context: &Context, args: &Port) -> Result<ExitCode, Failure> {
@@ -79,7 +79,7 @@ fn add(context: &Context, change: &Change) -> Result<(), Failure> {
         return Err(Failure::new(format!(
             "`{name}` has no port forwards: it is behind the firewall of its cluster"
         ))
-        .hint(format!("open a port there with `rmachine cluster port add {cluster} PORT`")));
+        .hint(format!("open a port there with `rmachine cluster port add --cluster {cluster} PORT`")));
     }
     let printer = Printer::new(&name);
     for wanted in wanted {
@@ -275,13 +275,12 @@ fn ls(context: &Context, list: &List) -> Result<(), Failure> {
     });
     let kept = machine.driver.forwards();
     let lines = lines(&kept, &published);
-    match list.format.as_str() {
-        "json" => say!("{}", Value::Array(lines.iter().map(Line::json).collect())),
-        "table" => {
+    match list.format.style() {
+        Style::Json => say!("{}", Value::Array(lines.iter().map(Line::json).collect())),
+        Style::Table => {
             let header = ["HERE", "THERE", "CONTAINER", "NOTE"].map(str::to_owned).to_vec();
             put!("{}", align(&[vec![header], lines.iter().map(Line::cells).collect()].concat()));
         }
-        other => return Err(Failure::new(format!("`{other}` is not a valid format: use table or json"))),
     }
     Ok(())
 }

@@ -16,6 +16,8 @@ use machine_store::Image;
 use machine_types::{MachineName, State};
 
 use super::df::{allocated, human, with_disks};
+use crate::commands::force::DryRun;
+use crate::commands::printout::Printout;
 use crate::image;
 
 const STATE_LIMIT: Duration = Duration::from_secs(5);
@@ -26,24 +28,25 @@ const TRIM: &str = "if command -v fstrim >/dev/null; then sync -f /var && fstrim
 /// Flags of `prune`.
 #[derive(Debug, Args)]
 pub(crate) struct Prune {
-    /// Only list what would be done
-    #[arg(long, short = 'n')]
-    dry_run: bool,
+    #[command(flatten)]
+    dry_run: DryRun,
     /// Do not prompt before removing host images
-    #[arg(long, short, short_alias = 'y')]
-    force: bool,
+    #[arg(long, short, alias = "force", short_alias = 'f')]
+    yes: bool,
 }
 
 pub(crate) fn run(context: &Context, args: &Prune) -> Result<ExitCode, Failure> {
-    let mut results = vec![remove_images(context, args)];
-    results.extend(with_disks(context)?.iter().map(|name| trim(context, name, args.dry_run)));
-    if !args.dry_run {
+    let out = &Printout::new(args.dry_run);
+    let mut results = vec![remove_images(context, args, out)];
+    results.extend(with_disks(context)?.iter().map(|name| trim(context, name, args.dry_run.is_set(), out)));
+    if !args.dry_run.is_set() {
         say!("Freed {}", human(results.iter().flatten().sum()));
         eprintln!(
             "hint: `rmachine df` shows what is left; `docker system prune` frees space inside a machine"
         );
     }
-    Failure::join(results.into_iter().filter_map(Result::err).collect()).map_or(Ok(ExitCode::SUCCESS), Err)
+    let failure = Failure::join(results.into_iter().filter_map(Result::err).collect());
+    out.finish(failure.map_or(Ok(ExitCode::SUCCESS), Err))
 }
 
 /// Returns the path of the boot disk that was built from an image for a remote hypervisor.
@@ -52,14 +55,16 @@ pub(super) fn cached_disk(context: &Context, image: &Image) -> PathBuf {
 }
 
 /// Removes unused images, and returns the number of bytes freed.
-fn remove_images(context: &Context, args: &Prune) -> Result<u64, Failure> {
+fn remove_images(context: &Context, args: &Prune, out: &Printout) -> Result<u64, Failure> {
     let size = |image: &Image| allocated(&image.dir) + allocated(&cached_disk(context, image));
     let mut images = unused_images(context)?;
-    if args.dry_run {
-        images.iter().for_each(|it| say!("Would remove host image {} ({})", it.id, human(size(it))));
+    if args.dry_run.is_set() {
+        images
+            .iter()
+            .for_each(|it| out.item(format_args!("Would remove host image {} ({})", it.id, human(size(it)))));
         return Ok(0);
     }
-    if !images.is_empty() && !args.force {
+    if !images.is_empty() && !args.yes {
         let ids: Vec<&str> = images.iter().map(|it| it.id.as_str()).collect();
         if !ask(&format!("Remove the unused host images {}?", ids.join(", ")))? {
             return Ok(0);
@@ -103,14 +108,14 @@ fn unused_images(context: &Context) -> Result<Vec<Image>, Failure> {
 }
 
 /// Trims a machine's disk, and returns the number of bytes freed.
-fn trim(context: &Context, name: &MachineName, dry_run: bool) -> Result<u64, Failure> {
+fn trim(context: &Context, name: &MachineName, dry_run: bool, out: &Printout) -> Result<u64, Failure> {
     let machine = Machine::load(context, name)?;
     if machine.state(STATE_LIMIT)? != State::Running {
         eprintln!("note: `{name}` is not running, so its disk is not trimmed");
         return Ok(0);
     }
     if dry_run {
-        say!("Would trim the disk of {name}");
+        out.item(format_args!("Would trim the disk of {name}"));
         return Ok(0);
     }
     let disk = machine.place.dir.join(files::DISK);

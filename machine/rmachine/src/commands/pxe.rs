@@ -22,7 +22,8 @@ use machine_pxe::{Inventory, Known, Mac};
 use machine_types::MachineName;
 use progress::sentence;
 
-use crate::commands::tools::only_cluster;
+use crate::commands::format::Format;
+use crate::current::named_or_current;
 
 /// Arguments of `pxe`.
 #[derive(Debug, Args)]
@@ -38,7 +39,7 @@ enum Action {
     /// Boot an empty QEMU machine from the network, until Ctrl-C
     Try(trial::Try),
     /// List machines that requested a boot, with their progress
-    Ls(Cluster),
+    Ls(List),
     /// Allow a machine to boot
     Approve(Approve),
     /// Forget a machine, so that it is no longer allowed to boot
@@ -50,9 +51,17 @@ enum Action {
 
 #[derive(Debug, Default, Args)]
 struct Cluster {
-    /// Cluster that the machines join [default: the only cluster]
+    /// Cluster that the machines join [default: the current one]
     #[arg(long, value_name = "NAME")]
     cluster: Option<MachineName>,
+}
+
+#[derive(Debug, Args)]
+struct List {
+    #[command(flatten)]
+    cluster: Cluster,
+    #[command(flatten)]
+    format: Format,
 }
 
 #[derive(Debug, Default, Args)]
@@ -115,7 +124,7 @@ struct Forget {
 pub(crate) fn run(context: &Context, args: &Pxe) -> Result<ExitCode, Failure> {
     match &args.action {
         Action::Serve(args) => {
-            let name = only_cluster(context, args.cluster.cluster.as_ref())?;
+            let name = named_or_current(context, args.cluster.cluster.as_ref())?;
             if args.listen.is_none() {
                 eprintln!("hint: `rmachine pxe try --cluster {name}` starts an empty machine to try it with");
             }
@@ -123,10 +132,12 @@ pub(crate) fn run(context: &Context, args: &Pxe) -> Result<ExitCode, Failure> {
         }
         Action::OpenPorts(args) => lan::open_ports(args),
         Action::Try(args) => trial::run(context, args),
-        Action::Ls(args) => progress::list(context, &only_cluster(context, args.cluster.as_ref())?),
+        Action::Ls(args) => {
+            progress::list(context, &named_or_current(context, args.cluster.cluster.as_ref())?, args.format)
+        }
         Action::Approve(args) => approve::approve(context, args),
         Action::Forget(args) => {
-            forget(context, &only_cluster(context, args.cluster.cluster.as_ref())?, args.mac)
+            forget(context, &named_or_current(context, args.cluster.cluster.as_ref())?, args.mac)
         }
     }
 }

@@ -93,7 +93,7 @@ pub(super) fn run_evacuated(context: &Context, args: &Reinstall) -> Result<ExitC
 
 fn reinstall(context: &Context, args: &Reinstall, is_evacuated: bool) -> Result<ExitCode, Failure> {
     let name = known(&args.name)?;
-    let locked = if args.confirmed.dry_run { &[] } else { slice::from_ref(&name) };
+    let locked = if args.confirmed.consent().is_dry_run { &[] } else { slice::from_ref(&name) };
     let _turns = machine_cluster::turn::take_around(context, locked, "reinstall")?;
     let machine = Machine::load(context, &name)?;
     let path = machine.place.dir.join(PLAN);
@@ -108,7 +108,7 @@ fn reinstall(context: &Context, args: &Reinstall, is_evacuated: bool) -> Result<
         }
         stored => begin(context, args, &machine, stored, is_evacuated)?,
     };
-    if !args.confirmed.dry_run {
+    if !args.confirmed.consent().is_dry_run {
         remove_file(&path)?;
     }
     Ok(code)
@@ -215,7 +215,7 @@ fn membership(context: &Context, machine: &Machine) -> Result<Option<Membership>
     }
     if seen.quorum.removing_ends_it(slice::from_ref(name)) {
         return Err(Failure::new(format!("without `{name}`, cluster `{cluster}` has no majority"))
-            .hint(format!("start the other managers with `rmachine cluster start {cluster}`")));
+            .hint(format!("start the other managers with `rmachine cluster start --cluster {cluster}`")));
     }
     let has_own_address = machine.driver.address() != Some(member.address.to_string());
     Ok(Some(Membership {

@@ -50,7 +50,7 @@ pub(crate) struct Rm {
 
 pub(crate) fn run(context: &Context, args: &Rm) -> Result<ExitCode, Failure> {
     progress::follow_docker_machine();
-    let consent = Consent::new(args.force || args.confirmed.yes, args.confirmed.dry_run);
+    let consent = args.confirmed.consent_or(args.force);
     let names: Vec<MachineName> = args.names.iter().filter_map(|word| word.parse().ok()).collect();
     let _turns = turn::take_around(context, if consent.is_dry_run { &[] } else { &names }, "rm")?;
     let _keys = kubernetes::borrowed::keys_around(context, &names);

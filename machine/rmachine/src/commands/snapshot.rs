@@ -22,6 +22,7 @@ use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
 use super::force::Confirmed;
+use crate::commands::format::{Format, Style};
 use crate::start::bring_up;
 use crate::table::align;
 
@@ -60,7 +61,7 @@ struct Make {
     #[arg(value_name = "NAME")]
     machine: Option<String>,
     /// Name of the snapshot [default: snapshot1 and so on]
-    #[arg(long = "name", short, visible_alias = "tag", value_name = "SNAPSHOT")]
+    #[arg(long = "name", short_alias = 's', alias = "tag", value_name = "SNAPSHOT")]
     snapshot: Option<String>,
 }
 
@@ -70,9 +71,8 @@ pub(crate) struct List {
     /// Names of machines [default: all]
     #[arg(value_name = "NAME")]
     machines: Vec<String>,
-    /// Output format: table or json
-    #[arg(long, default_value = "table")]
-    format: String,
+    #[command(flatten)]
+    format: Format,
 }
 
 #[derive(Debug, Args)]
@@ -162,8 +162,8 @@ pub(crate) fn list(context: &Context, args: &List) -> Result<ExitCode, Failure> 
         let all = Snapshots::of(&context.store.machine(&name)).list()?;
         found.extend(all.into_iter().map(|snapshot| (name.clone(), snapshot)));
     }
-    match args.format.as_str() {
-        "json" => {
+    match args.format.style() {
+        Style::Json => {
             let value = |(machine, it): &(MachineName, Snapshot)| {
                 json!({
                     "Machine": machine, "Name": it.name, "Created": it.created, "Running": it.running, "Size": it.size,
@@ -171,7 +171,7 @@ pub(crate) fn list(context: &Context, args: &List) -> Result<ExitCode, Failure> 
             };
             say!("{}", serde_json::Value::from(found.iter().map(value).collect::<Vec<_>>()));
         }
-        "table" => {
+        Style::Table => {
             let header = ["MACHINE", "SNAPSHOT", "CREATED", "SIZE", "MACHINE WAS"];
             let mut lines = vec![header.map(str::to_owned).to_vec()];
             lines.extend(found.into_iter().map(|(machine, it)| {
@@ -186,7 +186,6 @@ pub(crate) fn list(context: &Context, args: &List) -> Result<ExitCode, Failure> 
             }));
             put!("{}", align(&lines));
         }
-        other => return Err(Failure::new(format!("`{other}` is not a valid format: use table or json"))),
     }
     Ok(ExitCode::SUCCESS)
 }

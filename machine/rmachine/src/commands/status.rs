@@ -19,8 +19,9 @@ use machine_control::machine::{Machine, name_or_default};
 use machine_control::{certificate, diagnosis};
 use machine_types::{MachineName, State};
 use machine_workstation::ports;
-use serde_json::Value;
+use serde_json::{Value, json};
 
+use crate::commands::format::{Format, Style};
 use crate::kernel_age::{self, Kernel};
 
 /// Flags of `status`.
@@ -32,9 +33,15 @@ pub(crate) struct Status {
     /// certificates
     #[arg(long, value_name = "NAME", conflicts_with = "name")]
     cluster: Option<MachineName>,
-    /// Print a cluster's status as json
-    #[arg(long, value_name = "json", requires = "cluster")]
-    format: Option<String>,
+    #[command(flatten)]
+    flags: Flags,
+}
+
+/// The flags that `status` shares with `cluster status`.
+#[derive(Debug, Args)]
+pub(super) struct Flags {
+    #[command(flatten)]
+    format: Format,
     /// Seconds to wait for a daemon to respond
     #[arg(long, default_value_t = ANSWER_SECONDS, value_name = "SECONDS")]
     #[arg(value_parser = clap::value_parser!(u32).range(i64::from(ANSWER_SECONDS)..))]
@@ -47,33 +54,52 @@ const ANSWER_SECONDS: u32 = 4;
 const LIMIT: Duration = Duration::from_secs(10);
 
 pub(crate) fn run(context: &Context, args: &Status) -> Result<ExitCode, Failure> {
-    scaled_timeout::set(scaled_timeout::DEFAULT * args.timeout / ANSWER_SECONDS);
-    let Some(name) = &args.cluster else {
-        let name = name_or_default(context, args.name.as_ref())?;
-        let machine = Machine::load(context, &name)?;
-        let state = machine.state(LIMIT)?;
+    match &args.cluster {
+        Some(name) => of_cluster(context, name, &args.flags),
+        None => of_machine(context, &name_or_default(context, args.name.as_ref())?, &args.flags),
+    }
+}
+
+impl Flags {
+    fn set_timeout(&self) {
+        scaled_timeout::set(scaled_timeout::DEFAULT * self.timeout / ANSWER_SECONDS);
+    }
+}
+
+fn of_machine(context: &Context, name: &MachineName, flags: &Flags) -> Result<ExitCode, Failure> {
+    flags.set_timeout();
+    let machine = Machine::load(context, name)?;
+    let state = machine.state(LIMIT)?;
+    if !flags.format.is_json() {
         say!("{state}");
-        if state == State::Running {
-            certificate::renew_if_due(context, &name);
-        }
-        if kernel_age::is_shown()
-            && let Some(kernel) = kernel_of(&machine, state)
-        {
-            eprintln!("{kernel}");
-        }
-        let mut problems = Vec::from_iter(diagnosis::problem(&machine, state));
-        if problems.is_empty() && state == State::Running {
-            problems = health::of_machine(context, &machine);
-        }
-        if state == State::Running {
-            problems.extend(
-                diagnosis::out_of_memory(&machine).map(|(cause, remedy)| format!("{cause}: {remedy}")),
-            );
-        }
+    }
+    if state == State::Running {
+        certificate::renew_if_due(context, name);
+    }
+    if kernel_age::is_shown()
+        && let Some(kernel) = kernel_of(&machine, state)
+    {
+        eprintln!("{kernel}");
+    }
+    let mut problems = Vec::from_iter(diagnosis::problem(&machine, state));
+    if problems.is_empty() && state == State::Running {
+        problems = health::of_machine(context, &machine);
+    }
+    if state == State::Running {
+        problems
+            .extend(diagnosis::out_of_memory(&machine).map(|(cause, remedy)| format!("{cause}: {remedy}")));
+    }
+    problems.extend(ports::warnings(&machine));
+    if flags.format.is_json() {
+        say!("{:#}", json!({ "Name": name, "State": state.to_string(), "Problems": problems }));
+    } else {
         problems.iter().for_each(|problem| eprintln!("warning: {problem}"));
-        ports::warnings(&machine).iter().for_each(|warning| eprintln!("warning: {warning}"));
-        return Ok(ExitCode::SUCCESS);
-    };
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+pub(super) fn of_cluster(context: &Context, name: &MachineName, flags: &Flags) -> Result<ExitCode, Failure> {
+    flags.set_timeout();
     machine_cluster::discovery::adopt(context, name, &[], None)?;
     moved::follow_cluster(context, name);
     joined::refresh_cluster(context, name, Duration::ZERO);
@@ -85,12 +111,9 @@ pub(crate) fn run(context: &Context, args: &Status) -> Result<ExitCode, Failure>
     }
     let seen = verdict::of(&report);
     joined::pin_managers(context, name);
-    match args.format.as_deref() {
-        None => text::print(&seen),
-        Some("json") => say!("{seen:#}"),
-        Some(other) => {
-            return Err(Failure::new(format!("`{other}` is not a valid format of status")).hint("use json"));
-        }
+    match flags.format.style() {
+        Style::Table => text::print(&seen),
+        Style::Json => say!("{seen:#}"),
     }
     report.warnings.iter().for_each(|warning| eprintln!("warning: {warning}"));
     if let Some(holder) = &report.lock {

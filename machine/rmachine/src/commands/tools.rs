@@ -14,18 +14,19 @@ use std::process::{Command, ExitCode};
 use clap::Args;
 use command_guide::complete::{COMMAND, Position};
 use hostos_api::Arch;
-use machine_cluster::{cluster, moved};
+use machine_cluster::moved;
 use machine_control::context::Context;
 use machine_control::failure::Failure;
 use machine_provision::{find_hostbox, hostbox_for};
 use machine_types::MachineName;
 
 use crate::commands::env::cluster_variables;
+use crate::current::named_or_current;
 
 /// Arguments of `fleetctl`, `kvctl` and `etcdctl`.
 #[derive(Debug, Args)]
 pub(crate) struct Tool {
-    /// Cluster to connect to [default: the only cluster]
+    /// Cluster to connect to [default: the current one]
     #[arg(long, value_name = "NAME")]
     cluster: Option<MachineName>,
     /// Command and flags to pass to the tool; --help lists them
@@ -41,7 +42,7 @@ pub(crate) fn run(context: &Context, program: &str, args: &Tool) -> Result<ExitC
     if requests_help(words) {
         return help(program, words);
     }
-    let name = only_cluster(context, args.cluster.as_ref())?;
+    let name = named_or_current(context, args.cluster.as_ref())?;
     moved::follow_cluster(context, &name);
     if program == "fleetctl"
         && let Some(words) = fleet_ssh::parse(words)
@@ -101,7 +102,7 @@ pub(crate) fn complete(
     position: &Position<'_>,
 ) {
     let Ok(mut command) = find(program) else { return };
-    let cluster = only_cluster(context, cluster);
+    let cluster = named_or_current(context, cluster);
     if let Ok(variables) = cluster.and_then(|name| cluster_variables(context, &name, None)) {
         command.envs(variables);
     }
@@ -120,24 +121,6 @@ fn without_cluster_flag(words: &[String]) -> Vec<String> {
     let goes_round = words.iter().any(|word| ["endpoint", "defrag"].contains(&word.as_str()));
     let drops = |word: &&String| goes_round && (*word == "--cluster" || word.starts_with("--cluster="));
     words.iter().filter(|word| !drops(word)).cloned().collect()
-}
-
-/// Returns the named cluster, or the store's only cluster if `name` is `None`.
-pub(crate) fn only_cluster(context: &Context, name: Option<&MachineName>) -> Result<MachineName, Failure> {
-    if let Some(name) = name {
-        return Ok(cluster::load(context, name)?.name);
-    }
-    let mut all = cluster::all(context)?;
-    match all.len() {
-        1 => Ok(all.remove(0).name),
-        0 => Err(Failure::new("there is no cluster")
-            .hint("create one with `rmachine create --cluster NAME worker1 worker2 worker3`")),
-        _ => {
-            let names: Vec<&str> = all.iter().map(|cluster| cluster.name.as_str()).collect();
-            Err(Failure::new("there are several clusters: choose one with `--cluster NAME`")
-                .hint(format!("they are {}", names.join(", "))))
-        }
-    }
 }
 
 pub(crate) fn find(program: &str) -> Result<Command, Failure> {

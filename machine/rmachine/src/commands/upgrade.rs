@@ -29,7 +29,7 @@ use machine_cluster::upgrades::{Action, Outcome};
 use machine_cluster::{cluster, quorum, unfinished};
 use machine_control::context::Context;
 use machine_control::failure::{self, Failure};
-use machine_control::machine::{Machine, READY_LIMIT, all_known, locked};
+use machine_control::machine::{Machine, READY_LIMIT, all_known, known, locked};
 use machine_control::planner::Plan;
 use machine_control::progress::{self, Printer};
 use machine_control::tasks::each;
@@ -41,6 +41,7 @@ use self::watch::Control;
 use crate::commands::force::Planned;
 use crate::commands::image::disk::release_of;
 use crate::commands::power::plan::Outage;
+use crate::current::named_or_current;
 use crate::image;
 
 /// How long the store may take to serve again after the last machine has started.
@@ -52,6 +53,10 @@ pub(crate) struct Upgrade {
     /// Names of machines [default: default]
     #[arg(value_name = "NAME")]
     names: Vec<String>,
+    /// Upgrade all machines of this cluster; also names the cluster of --watch,
+    /// --continue and --cancel [default for those: the current one]
+    #[arg(long, value_name = "NAME", conflicts_with = "names")]
+    cluster: Option<MachineName>,
     /// New host image: a directory, or an id or version from `image ls`;
     /// repeat it for machines of both architectures
     #[arg(long, value_name = "IMAGE")]
@@ -65,14 +70,14 @@ pub(crate) struct Upgrade {
     #[command(flatten)]
     planned: Planned,
     /// Show the progress of a cluster's upgrade until it ends
-    #[arg(long, value_name = "CLUSTER", group = "control", conflicts_with_all = ["names", "image", "retry", "dry_run"])]
-    watch: Option<MachineName>,
+    #[arg(long, group = "control", conflicts_with_all = ["image", "retry", "dry_run"])]
+    watch: bool,
     /// Continue a cluster's upgrade after the machine that has failed
-    #[arg(long = "continue", value_name = "CLUSTER", group = "control", conflicts_with_all = ["names", "image", "retry", "dry_run"])]
-    resume: Option<MachineName>,
+    #[arg(long = "continue", group = "control", conflicts_with_all = ["image", "retry", "dry_run"])]
+    resume: bool,
     /// End a cluster's upgrade after the machine that is installing
-    #[arg(long, value_name = "CLUSTER", group = "control", conflicts_with_all = ["names", "image", "retry", "dry_run"])]
-    cancel: Option<MachineName>,
+    #[arg(long, group = "control", conflicts_with_all = ["image", "retry", "dry_run"])]
+    cancel: bool,
 }
 
 impl Upgrade {
@@ -81,17 +86,40 @@ impl Upgrade {
     fn allows_downgrade(&self) -> bool {
         !self.image.is_empty()
     }
+
+    /// Returns the cluster whose upgrade is watched, continued or cancelled. Its name may also follow that flag.
+    fn controlled_cluster(&self, context: &Context) -> Result<MachineName, Failure> {
+        match self.names.as_slice() {
+            [] => named_or_current(context, self.cluster.as_ref()),
+            [name] => named_or_current(context, Some(&known(name)?)),
+            _ => Err(Failure::new("an upgrade is controlled for a whole cluster, not for machines")
+                .hint("name the cluster with `--cluster NAME`")),
+        }
+    }
+
+    fn machines(&self, context: &Context) -> Result<Vec<MachineName>, Failure> {
+        let Some(name) = &self.cluster else { return all_known(context, &self.names) };
+        cluster::load(context, name)?;
+        machine_cluster::moved::follow_cluster(context, name);
+        let machines = cluster::managed_machines(context, name)?;
+        if machines.is_empty() {
+            return Err(Failure::new(format!("cluster `{name}` has no machines"))
+                .hint(format!("create some with `rmachine create --cluster {name} NAME …`")));
+        }
+        Ok(machines.into_iter().map(|machine| machine.record.name).collect())
+    }
 }
 
 pub(crate) fn run(context: &Context, args: &Upgrade) -> Result<ExitCode, Failure> {
     scaled_timeout::set(Duration::from_secs(args.timeout));
     let controls =
-        [(&args.watch, Control::Watch), (&args.resume, Control::Continue), (&args.cancel, Control::Cancel)];
-    if let Some((Some(cluster), control)) = controls.into_iter().find(|(cluster, _)| cluster.is_some()) {
-        return watch::control(context, cluster, control).map(|()| ExitCode::SUCCESS);
+        [(args.watch, Control::Watch), (args.resume, Control::Continue), (args.cancel, Control::Cancel)];
+    if let Some((_, control)) = controls.into_iter().find(|(is_given, _)| *is_given) {
+        return watch::control(context, &args.controlled_cluster(context)?, control)
+            .map(|()| ExitCode::SUCCESS);
     }
-    let mut names = all_known(context, &args.names)?;
-    let is_dry_run = args.planned.dry_run;
+    let mut names = args.machines(context)?;
+    let is_dry_run = args.planned.consent().is_dry_run;
     let _turns =
         machine_cluster::turn::take_around(context, if is_dry_run { &[] } else { &names }, "upgrade")?;
     let stopped = if is_dry_run { Vec::new() } else { wait_for_earlier(context, &mut names)? };

@@ -1,13 +1,15 @@
-//! `rmachine use`: selects the machine that this user's Docker clients talk to, in every terminal and editor. If the
-//! machine runs Kubernetes, kubectl is pointed to it too.
+//! `rmachine use`: selects the machine that this user's Docker clients talk to, in every terminal and editor. Its
+//! cluster becomes the current one. If the machine runs Kubernetes, kubectl is pointed to it too.
 
 use std::process::ExitCode;
 
 use clap::Args;
 use machine_cluster::kubernetes::{self, kubectl};
+use machine_cluster::{authority, cluster, moved};
 use machine_control::context::{Context, variable};
 use machine_control::failure::{self, Failure};
 use machine_control::machine::{locked, name_or_default};
+use machine_types::MachineName;
 use machine_workstation::{autostart, socket};
 
 use crate::commands::config::reach;
@@ -17,6 +19,9 @@ use crate::commands::config::reach;
 pub(crate) struct Use {
     /// Name of the machine [default: default]
     name: Option<String>,
+    /// Choose a running manager of this cluster
+    #[arg(long, value_name = "NAME", conflicts_with_all = ["name", "unset"])]
+    cluster: Option<MachineName>,
     /// Return to the previous Docker context
     #[arg(long, short, conflicts_with = "name")]
     unset: bool,
@@ -29,7 +34,10 @@ pub(crate) fn run(context: &Context, args: &Use) -> Result<ExitCode, Failure> {
         failure::warn(kubectl::unselect());
         return Ok(ExitCode::SUCCESS);
     }
-    let name = name_or_default(context, args.name.as_ref())?;
+    let name = match &args.cluster {
+        Some(cluster) => running_manager(context, cluster)?,
+        None => name_or_default(context, args.name.as_ref())?,
+    };
     reach(context, &name)?;
     let (machine, _lock) = locked(context, &name)?;
     socket::select(context, &machine)?;
@@ -50,6 +58,15 @@ pub(crate) fn run(context: &Context, args: &Use) -> Result<ExitCode, Failure> {
         eprintln!("hint: the driver {driver} shares no files: bind mounts name paths on the machine");
     }
     Ok(ExitCode::SUCCESS)
+}
+
+fn running_manager(context: &Context, name: &MachineName) -> Result<MachineName, Failure> {
+    cluster::load(context, name)?;
+    moved::follow_cluster(context, name);
+    authority::reach_manager(context, name).ok_or_else(|| {
+        Failure::new(format!("no manager of cluster `{name}` answers"))
+            .hint(format!("see `rmachine cluster status --cluster {name}`"))
+    })
 }
 
 pub(crate) fn report(selected: &str) {

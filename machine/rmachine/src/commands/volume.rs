@@ -14,13 +14,13 @@ use machine_types::MachineName;
 use swarm_api::volumes::{Condition, VolumeStatus};
 use volume_health::Listing;
 
-use super::tools::only_cluster;
+use crate::current::named_or_current;
 use crate::volumes::{self, Volumes, backup, is_same_machine, select, watch};
 
 /// Arguments of `volume`.
 #[derive(Debug, Args)]
 pub(crate) struct VolumeArgs {
-    /// Name of the cluster [default: the only cluster]
+    /// Name of the cluster [default: the current one]
     #[arg(long, global = true, value_name = "NAME")]
     cluster: Option<MachineName>,
     #[command(subcommand)]
@@ -74,7 +74,7 @@ struct Remove {
 }
 
 pub(crate) fn run(context: &Context, args: &VolumeArgs) -> Result<ExitCode, Failure> {
-    let cluster = only_cluster(context, args.cluster.as_ref())?;
+    let cluster = named_or_current(context, args.cluster.as_ref())?;
     moved::follow_cluster(context, &cluster);
     let volumes = &Volumes::of(context, &cluster)?;
     let listing = &volumes.list()?;

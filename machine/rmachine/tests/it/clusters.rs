@@ -276,7 +276,7 @@ fn without_a_majority_every_command_says_how_many_run_and_what_to_type() {
     let demo = Demo::new(&["a", "b!", "c!"]);
     let sentence = [
         "1 of 3 kv members of cluster `demo` runs, 2 are needed",
-        "`rmachine start b c`; if they are lost: `rmachine cluster recover demo`",
+        "`rmachine start b c`; if they are lost: `rmachine cluster recover --cluster demo`",
     ];
     demo.refused(&["create", "--cluster", "demo", "d"], &sentence);
     demo.refused(&["cluster", "token", "demo"], &sentence);

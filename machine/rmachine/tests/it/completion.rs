@@ -43,7 +43,7 @@ fn tab_completes_commands_flags_and_names() {
         ("rmachine create --driv", "--driver"),
         ("rmachine status --cluster ", "demo"),
         ("rmachine status --cluster=d", "demo"),
-        ("rmachine cluster rm ", "demo"),
+        ("rmachine cluster rm --cluster ", "demo"),
         ("rmachine scp n", "note.txt"),
         ("rmachine scp w", "web:"),
         ("rmachine -s /nonexistent ssh ", ""),

@@ -11,6 +11,7 @@ mod planner;
 mod releases;
 mod server;
 mod socket;
+mod spellings;
 mod stores;
 
 use std::path::Path;

@@ -19,8 +19,8 @@ const OTHERS: &str = "active, clone, completion, config, console, create, dashbo
     snapshot create, snapshot ls, snapshot rm, \
     cluster address, cluster audit, cluster backup, cluster backups, cluster cert, cluster create, cluster export, \
     cluster hand-over, cluster join, cluster kubernetes, cluster login, cluster logout, cluster ls, \
-    cluster port, cluster recovery-key, cluster show, cluster start, cluster support-bundle, cluster token, \
-    cluster updates, cluster user";
+    cluster port, cluster recovery-key, cluster show, cluster start, cluster status, cluster support-bundle, \
+    cluster token, cluster updates, cluster user";
 
 /// The calls that stop a machine or destroy its data.
 const DISRUPTIVE_CALLS: [&str; 7] = [

@@ -54,7 +54,7 @@ fn a_disk_image_has_its_arguments_and_replaces_no_file_unasked() {
     let (here, path) = with_image("host.raw");
     let disk = |more: &[&str]| here.run(&[&["image", "disk", &path, "--image", "1.0.0"], more].concat());
     assert_eq!(disk(&["--platform", "aws", "--append-karg", "a=1"]).code, 0);
-    assert!(disk(&[]).err.contains("--force"));
+    assert!(disk(&[]).err.contains("--overwrite"));
     assert!(disk(&["-f", "--size", "500"]).err.contains("at least 1024 MiB"));
     let state = BootDisk::open(Device::open(path.as_ref()).unwrap()).unwrap().state().unwrap();
     assert_eq!(state.append, ["ignition.platform.id=aws", "a=1"]);
@@ -144,7 +144,7 @@ fn an_installer_holds_only_the_public_key_and_bad_input_writes_nothing() {
         assert!(!fs::exists(words[0]).unwrap());
     }
     here.ok(&["image", "installer", &path, "--image", &image]);
-    assert!(installer(&[&path, "--image", &image]).err.contains("--force"));
+    assert!(installer(&[&path, "--image", &image]).err.contains("--overwrite"));
     let medium = String::from_utf8_lossy(&fs::read(&path).unwrap()).into_owned();
     let public = fs::read_to_string(here.store().join("installer/id_ed25519.pub")).unwrap();
     assert!(

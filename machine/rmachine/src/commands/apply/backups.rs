@@ -108,7 +108,7 @@ fn check_omissions(present: &Settings, cluster: &str, has_key: impl Fn(&str) -> 
             upload.bucket.location
         ))
         .hint(format!(
-            "add the bucket to the file, or first run `rmachine cluster backups set {cluster} --no-upload`"
+            "add the bucket to the file, or first run `rmachine cluster backups set --cluster {cluster} --no-upload`"
         )));
     }
     let default = Settings::default().keep;

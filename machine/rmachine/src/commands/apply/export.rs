@@ -37,7 +37,8 @@ const CHOSEN: [&str; 4] = ["ssh-port", "engine-port", "program", "image"];
 /// Flags of `cluster export`.
 #[derive(Debug, Args)]
 pub(crate) struct Export {
-    /// Name of the cluster
+    /// Name of the cluster [default: the current one]
+    #[arg(long = "cluster", value_name = "NAME", required = false)]
     name: MachineName,
     /// Output directory for cluster.yaml and the files it refers to
     dir: PathBuf,

@@ -34,7 +34,7 @@ impl Input {
     pub(super) fn read(path: &Path) -> Result<Self, Failure> {
         let bytes = host::read(path).map_err(|problem| {
             Failure::new(problem)
-                .hint("`rmachine cluster export NAME DIR` writes the file of an existing cluster")
+                .hint("`rmachine cluster export --cluster NAME DIR` writes the file of an existing cluster")
         })?;
         let mut directory = std::path::absolute(path)
             .map_err(|error| Failure::because("there is no working directory", &error))?;

@@ -160,7 +160,7 @@ fn listed_members(run: &Run<'_>) -> Result<Vec<MachineName>, Failure> {
                     "machine `{name}` exists, and is not in cluster `{cluster}`"
                 ))
                 .hint(format!(
-                    "choose another name, or `rmachine cluster join {cluster} {name}`; if it was replaced, `rmachine rm -f {name}`"
+                    "choose another name, or `rmachine cluster join --cluster {cluster} {name}`; if it was replaced, `rmachine rm -f {name}`"
                 ));
                 return Err(run.input.at(&group.at, failure));
             }

@@ -49,18 +49,19 @@ pub(super) fn run(run: &Run<'_>, key: &Path) -> Result<ExitCode, Failure> {
         print_plan(run, bucket, backup)?;
         let machines = Run { machines_only: true, ..*run };
         let code = converge(&machines)?;
-        if run.args.dry_run {
+        if run.args.dry_run.is_set() {
             return Ok(code);
         }
     }
-    let _turn = if run.args.dry_run { None } else { Some(turn::take(run.context, run.cluster, "apply")?) };
+    let _turn =
+        if run.args.dry_run.is_set() { None } else { Some(turn::take(run.context, run.cluster, "apply")?) };
     // The cluster may have had no quorum before, so only now is it certain that its store has nothing of value.
     if let Some(backup) = &backup
         && needs_store(run, bucket)?
     {
         restore::restore_fetched(run.context, run.cluster, backup, Answer::Yes)?;
     }
-    if !run.args.dry_run {
+    if !run.args.dry_run.is_set() {
         let present =
             eventually(run.context, ANSWER_TIMEOUT, || backups::settings(run.context, run.cluster))?;
         if present.readable_bucket().is_none() {
@@ -85,7 +86,7 @@ fn needs_store(run: &Run<'_>, bucket: &Bucket) -> Result<bool, Failure> {
     let limit = if is_unfinished { ANSWER_TIMEOUT } else { Duration::ZERO };
     eventually(run.context, limit, || Volumes::of(run.context, name)).map_err(|_| {
         Failure::new(format!("this storage path knows a cluster `{name}`, which has no quorum")).hint(format!(
-            "if all of its machines are lost, run `rmachine cluster rm --destroy {name}` first; otherwise see `rmachine status \
+            "if all of its machines are lost, run `rmachine cluster rm --destroy --cluster {name}` first; otherwise see `rmachine status \
              --cluster {name}`"
         ))
     })?;
@@ -126,7 +127,9 @@ impl Facts {
         }
         if self.has_work {
             return Err(Failure::new(format!("cluster `{name}` has services or units of its own")).hint(
-                format!("`rmachine cluster restore {name} …` replaces them; then repeat this command"),
+                format!(
+                    "`rmachine cluster restore --cluster {name} …` replaces them; then repeat this command"
+                ),
             ));
         }
         Ok(true)
@@ -146,15 +149,19 @@ fn fetch(run: &Run<'_>, bucket: &Bucket, key: &Path) -> Result<Fetched, Failure>
 }
 
 fn print_plan(run: &Run<'_>, bucket: &Bucket, backup: &Fetched) -> Result<(), Failure> {
-    say!("Once its machines exist, cluster {} is restored from {}.", run.cluster, backup.origin());
+    run.out.effect(format_args!(
+        "Once its machines exist, cluster {} is restored from {}.",
+        run.cluster,
+        backup.origin()
+    ));
     for volume in source::volumes(bucket)? {
         if let Some(last) = &volume.last_backup {
-            say!(
+            run.out.effect(format_args!(
                 "volume: {} of {} has a backup of {} ago",
                 volume.title(),
                 volume.hostname,
                 age(last.time, now())
-            );
+            ));
         }
     }
     Ok(())
@@ -183,14 +190,14 @@ fn restore_volumes(run: &Run<'_>, is_confirmed: bool) -> Result<(), Failure> {
     let mounted = super::volumes::mounted_names(run);
     let selection = select(&records, &saved, &mounted);
     for (volume, request) in &selection.restores {
-        say!(
+        run.out.effect(format_args!(
             "volume: {} is restored from its backup of {} ago",
             volume.title(),
             age(request.backup.time, now())
-        );
+        ));
     }
-    selection.notes.iter().for_each(|note| say!("volume: {note}"));
-    if run.args.dry_run {
+    selection.notes.iter().for_each(|note| run.out.effect(format_args!("volume: {note}")));
+    if run.args.dry_run.is_set() {
         return Ok(());
     }
     if !selection.restores.is_empty() && !is_confirmed && !run.args.yes && !ask("Restore these volumes?")? {

@@ -101,7 +101,7 @@ impl Stack {
         if prepared.has_changes() || prepared.record().owner == Owner::Deploy {
             return Ok(false);
         }
-        if !run.args.dry_run && !self.has_its_builds.load(Ordering::Relaxed) {
+        if !run.args.dry_run.is_set() && !self.has_its_builds.load(Ordering::Relaxed) {
             // Only a build tells whether the sources have changed. If it fails, the deployment reports why.
             let _lock = prepared.lock()?;
             if prepared.build().is_err() || prepared.has_changes() {

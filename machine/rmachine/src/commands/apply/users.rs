@@ -57,7 +57,7 @@ pub(super) fn notes(run: &Run<'_>) -> Result<Vec<String>, Failure> {
     let mut listed = current(run.context, run.cluster)?;
     listed.retain(|user| has_ended(user) && wanted.iter().any(|it| it.name == user.name));
     let note = |Listed { name, state, .. }| {
-        let command = format!("rmachine cluster user rm {} {name}", run.cluster);
+        let command = format!("rmachine cluster user rm --cluster {} {name}", run.cluster);
         format!("the credential of {name} is {state}: after `{command}`, the next run prints a new token")
     };
     Ok(listed.into_iter().map(note).collect())

@@ -12,6 +12,7 @@ use machine_control::failure::Failure;
 use machine_types::MachineName;
 use serde_json::json;
 
+use crate::commands::format::Format;
 use crate::table::align;
 
 /// Arguments of `cluster address`.
@@ -25,22 +26,24 @@ pub(super) struct Address {
 enum Action {
     /// Give a cluster a floating address
     Add {
-        /// Name of the cluster
+        /// Name of the cluster [default: the current one]
+        #[arg(long, value_name = "NAME", required = false)]
         cluster: MachineName,
         /// Unused IPv4 address on the managers' network, outside the DHCP range
         address: Ipv4Addr,
     },
     /// List floating addresses and the machines that hold them
     Ls {
-        /// Name of the cluster
+        /// Name of the cluster [default: the current one]
+        #[arg(long, value_name = "NAME", required = false)]
         cluster: MachineName,
-        /// Print as json
-        #[arg(long, value_parser = ["json"])]
-        format: Option<String>,
+        #[command(flatten)]
+        format: Format,
     },
     /// Remove a floating address
     Rm {
-        /// Name of the cluster
+        /// Name of the cluster [default: the current one]
+        #[arg(long, value_name = "NAME", required = false)]
         cluster: MachineName,
         /// Floating address to remove
         address: Ipv4Addr,
@@ -61,7 +64,7 @@ pub(super) fn run(context: &Context, Address { action }: &Address) -> Result<Exi
             let holder = addresses::add(context, &kv, *address)?;
             eprintln!("{address} is held by `{holder}`");
         }
-        Action::Ls { format, .. } => list(&kv, format.is_some())?,
+        Action::Ls { format, .. } => list(&kv, format.is_json())?,
         Action::Rm { address, .. } => addresses::remove(context, &kv, *address)?,
     }
     Ok(ExitCode::SUCCESS)

@@ -11,11 +11,13 @@ use machine_types::MachineName;
 use time::OffsetDateTime;
 
 use super::user::{date, duration, print_table};
+use crate::commands::format::Format;
 
 /// Flags of `cluster audit`.
 #[derive(Debug, Args)]
 pub(super) struct Audit {
-    /// Name of the cluster
+    /// Name of the cluster [default: the current one]
+    #[arg(long, value_name = "NAME", required = false)]
     cluster: MachineName,
     /// Show only entries for this user
     #[arg(long, value_name = "NAME")]
@@ -23,9 +25,8 @@ pub(super) struct Audit {
     /// Show only entries newer than this, such as 2h or 7d
     #[arg(long, value_name = "DURATION", value_parser = duration)]
     since: Option<Duration>,
-    /// Print as json
-    #[arg(long, value_parser = ["json"])]
-    format: Option<String>,
+    #[command(flatten)]
+    format: Format,
 }
 
 pub(super) fn run(context: &Context, args: &Audit) -> Result<ExitCode, Failure> {
@@ -53,7 +54,7 @@ pub(super) fn run(context: &Context, args: &Audit) -> Result<ExitCode, Failure> 
     print_table(
         ["Time", "User", "Role", "From", "Machine", "Action", "Refusal", "Details", "Outcome"],
         rows,
-        args.format.is_some(),
+        args.format.is_json(),
     );
     Ok(ExitCode::SUCCESS)
 }

@@ -16,7 +16,8 @@ use machine_types::MachineName;
 /// Flags of `cluster backup`.
 #[derive(Debug, Args)]
 pub(super) struct Backup {
-    /// Name of the cluster
+    /// Name of the cluster [default: the current one]
+    #[arg(long = "cluster", value_name = "NAME", required = false)]
     name: MachineName,
     /// File to write, or - for standard output
     file: PathBuf,

@@ -18,6 +18,7 @@ use machine_types::MachineName;
 use serde_json::json;
 
 use super::bucket::{self, Provider};
+use crate::commands::format::Format;
 use crate::table::align;
 use crate::volumes;
 
@@ -41,7 +42,8 @@ enum Action {
     Ls(List),
     /// Take a backup on each manager, upload one, and back up the volumes
     Now {
-        /// Name of the cluster
+        /// Name of the cluster [default: the current one]
+        #[arg(long, value_name = "NAME", required = false)]
         cluster: MachineName,
         /// Seconds to wait for each step
         #[arg(long, default_value_t = 1800, value_name = "SECONDS")]
@@ -51,7 +53,8 @@ enum Action {
 
 #[derive(Debug, Args)]
 struct Set {
-    /// Name of the cluster
+    /// Name of the cluster [default: the current one]
+    #[arg(long, value_name = "NAME", required = false)]
     cluster: MachineName,
     /// Time between backups, such as 12h, or off
     #[arg(long, value_name = "DURATION", value_parser = parse_every)]
@@ -79,13 +82,13 @@ struct Set {
 
 #[derive(Debug, Args)]
 struct List {
-    /// Name of the cluster
+    /// Name of the cluster [default: the current one]
+    #[arg(long, value_name = "NAME", required = false)]
     cluster: MachineName,
     #[command(flatten)]
     provider: Provider,
-    /// Print as json
-    #[arg(long, value_parser = ["json"])]
-    format: Option<String>,
+    #[command(flatten)]
+    format: Format,
 }
 
 pub(super) fn run(context: &Context, Backups { action }: &Backups) -> Result<ExitCode, Failure> {
@@ -206,7 +209,7 @@ fn list(context: &Context, args: &List) -> Result<(), Failure> {
     }
     all.extend(uploaded.iter().flatten().map(|object| (object, None)));
     all.sort();
-    if args.format.is_some() {
+    if args.format.is_json() {
         let rows = all.iter().map(|(backup, machine)| {
             json!({ "Backup": backup.name, "Machine": machine, "Size": backup.size, "Time": backup.time })
         });

@@ -55,7 +55,8 @@ const UNITS: [&str; 7] =
 /// Flags of `cluster support-bundle`.
 #[derive(Debug, Args)]
 pub(super) struct Bundle {
-    /// Name of the cluster
+    /// Name of the cluster [default: the current one]
+    #[arg(long = "cluster", value_name = "NAME", required = false)]
     name: MachineName,
     /// File to write [default: NAME-support.tar.gz]
     file: Option<PathBuf>,

@@ -14,6 +14,7 @@ use machine_control::failure::Failure;
 use machine_types::MachineName;
 
 use super::user::{date, print_table};
+use crate::commands::format::Format;
 
 const COLUMNS: [&str; 5] = ["Name", "Prefix", "Serial", "Expires", "State"];
 
@@ -34,15 +35,16 @@ enum Action {
     Renew(renew::Renew),
     /// List the certificates of applications
     Ls {
-        /// Name of the cluster
+        /// Name of the cluster [default: the current one]
+        #[arg(long, value_name = "NAME", required = false)]
         cluster: MachineName,
-        /// Print as json
-        #[arg(long, value_parser = ["json"])]
-        format: Option<String>,
+        #[command(flatten)]
+        format: Format,
     },
     /// Revoke certificates, and close the connections that use them
     Revoke {
-        /// Name of the cluster
+        /// Name of the cluster [default: the current one]
+        #[arg(long, value_name = "NAME", required = false)]
         cluster: MachineName,
         /// Application name (revokes all its certificates) or certificate serial number
         #[arg(value_name = "NAME|SERIAL")]
@@ -65,7 +67,7 @@ pub(super) fn run(context: &Context, Cert { action }: &Cert) -> Result<ExitCode,
     match action {
         Action::Issue(args) => issue::issue(&applications, &observation, args)?,
         Action::Renew(args) => renew::renew(&applications, &observation, args)?,
-        Action::Ls { format, .. } => list(&applications, format.is_some())?,
+        Action::Ls { format, .. } => list(&applications, format.is_json())?,
         Action::Revoke { which, .. } => revoke(&applications, which)?,
     }
     Ok(ExitCode::SUCCESS)
@@ -87,7 +89,7 @@ fn revoke(applications: &Applications<'_>, which: &str) -> Result<(), Failure> {
         return Err(Failure::new(format!(
             "cluster `{cluster}` has no application or serial number `{which}`"
         ))
-        .hint(format!("see `rmachine cluster cert ls {cluster}`")));
+        .hint(format!("see `rmachine cluster cert ls --cluster {cluster}`")));
     }
     for (record, state) in chosen {
         if state != State::Revoked {

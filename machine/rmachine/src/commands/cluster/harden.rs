@@ -36,7 +36,8 @@ use stacks::Owner;
 /// Arguments of `cluster harden`.
 #[derive(Debug, Args)]
 pub(super) struct Harden {
-    /// Name of the cluster
+    /// Name of the cluster [default: the current one]
+    #[arg(long = "cluster", value_name = "NAME", required = false)]
     name: MachineName,
     /// Let units on workers keep writing the store's keys below this prefix
     #[arg(long, value_name = "PREFIX", value_parser = prefix)]
@@ -64,7 +65,8 @@ fn prefix(text: &str) -> Result<String, &'static str> {
 
 pub(super) fn run(context: &Context, args: &Harden) -> Result<ExitCode, Failure> {
     let name = &args.name;
-    let Confirmed { yes, dry_run } = args.confirmed;
+    let yes = args.confirmed.yes;
+    let dry_run = args.confirmed.consent().is_dry_run;
     args.check_flags()?;
     moved::follow_cluster(context, name);
     let _turn = (!dry_run).then(|| turn::take(context, name, "cluster harden")).transpose()?;
@@ -79,6 +81,7 @@ pub(super) fn run(context: &Context, args: &Harden) -> Result<ExitCode, Failure>
     if plan.steps.is_empty() && plan.left.is_empty() {
         let rest = if args.skip.is_empty() { "" } else { ", apart from what you skip" };
         eprintln!("cluster `{name}` is hardened already{rest}");
+        planner::Plan::default().approve(args.confirmed.consent())?;
         return Ok(ExitCode::SUCCESS);
     }
 
@@ -145,7 +148,7 @@ impl Harden {
                 return Err(Failure::new(format!(
                     "cluster `{cluster}` has no user `{user}` with the role `deploy` and all stacks"
                 ))
-                .hint(format!("see `rmachine cluster user ls {cluster}`")));
+                .hint(format!("see `rmachine cluster user ls --cluster {cluster}`")));
             }
         }
         Ok(())
@@ -227,8 +230,9 @@ fn encrypt_ingress(
     let mut creation = Request::post("/networks/create");
     creation.set_json(spec.to_string());
     manager.call(async |engine| engine.call(&creation).await).map_err(|failure| {
-        failure
-            .hint(format!("no service can publish a port until you repeat `rmachine cluster harden {name}`"))
+        failure.hint(format!(
+            "no service can publish a port until you repeat `rmachine cluster harden --cluster {name}`"
+        ))
     })?;
     in_store(context, name, async |store| store.set_next_ingress(None).await)
 }

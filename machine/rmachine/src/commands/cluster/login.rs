@@ -10,9 +10,8 @@ use machine_cluster::{cluster, keys, roster, rotation};
 use machine_control::context::Context;
 use machine_control::failure::Failure;
 use machine_control::machine::known;
+use machine_control::planner::Consent;
 use machine_types::MachineName;
-
-use crate::commands::force::Force;
 
 /// Flags of `cluster login`.
 #[derive(Debug, Args)]
@@ -37,7 +36,8 @@ pub(super) struct Login {
 /// Flags of `cluster recovery-key`.
 #[derive(Debug, Args)]
 pub(super) struct RecoveryKey {
-    /// Name of the cluster
+    /// Name of the cluster [default: the current one]
+    #[arg(long = "cluster", value_name = "NAME", required = false)]
     name: MachineName,
     /// File to write; it gives full access to the cluster
     file: PathBuf,
@@ -47,14 +47,16 @@ pub(super) struct RecoveryKey {
 #[derive(Debug, Args)]
 pub(super) struct HandOver {
     /// Name of the cluster
+    #[arg(long = "cluster", value_name = "NAME")]
     name: MachineName,
     /// Name of the new administrator that this workstation becomes
     user: String,
     /// File to write the cluster's recovery key to
     #[arg(long, value_name = "FILE")]
     recovery_key: PathBuf,
-    #[command(flatten)]
-    force: Force,
+    /// Do not prompt for confirmation
+    #[arg(long, short, alias = "force", short_alias = 'f')]
+    yes: bool,
 }
 
 pub(super) fn save_recovery_key(context: &Context, args: &RecoveryKey) -> Result<ExitCode, Failure> {
@@ -65,7 +67,13 @@ pub(super) fn save_recovery_key(context: &Context, args: &RecoveryKey) -> Result
 
 pub(super) fn hand_over(context: &Context, args: &HandOver) -> Result<ExitCode, Failure> {
     let user = NewUser::new(&args.user, Role::Admin);
-    rotation::hand_over(context, &args.name, &user, &args.recovery_key, args.force.answer())?;
+    rotation::hand_over(
+        context,
+        &args.name,
+        &user,
+        &args.recovery_key,
+        Consent::new(args.yes, false).answer,
+    )?;
     eprintln!("`{}` is an ordinary administrator of cluster `{}` now", user.name, args.name);
     print_advice(&args.recovery_key);
     Ok(ExitCode::SUCCESS)
@@ -115,7 +123,7 @@ pub(super) fn log_out(context: &Context, name: &MachineName) -> Result<ExitCode,
             "this storage path has no login to cluster `{name}`: it has the cluster's own keys, which may be the only ones"
         ))
         .hint(format!(
-            "`rmachine cluster hand-over {name}` exchanges them for a login, and `rmachine cluster rm --destroy {name}` \
+            "`rmachine cluster hand-over --cluster {name}` exchanges them for a login, and `rmachine cluster rm --destroy --cluster {name}` \
              deletes the cluster"
         )));
     }

@@ -11,6 +11,7 @@ use machine_core::firewall::{Ports, Rules, Source, clients, is_partly_open};
 use machine_types::MachineName;
 use serde_json::{Value, json};
 
+use crate::commands::format::Format;
 use crate::table::align;
 
 /// Arguments of `cluster port`.
@@ -26,11 +27,11 @@ enum Action {
     Add(Change),
     /// List open ports, and warn about published ports that are closed
     Ls {
-        /// Name of the cluster
+        /// Name of the cluster [default: the current one]
+        #[arg(long, value_name = "NAME", required = false)]
         cluster: MachineName,
-        /// Print as json
-        #[arg(long, value_parser = ["json"])]
-        format: Option<String>,
+        #[command(flatten)]
+        format: Format,
     },
     /// Close ports
     Rm(Change),
@@ -38,7 +39,8 @@ enum Action {
 
 #[derive(Debug, Args)]
 struct Change {
-    /// Name of the cluster
+    /// Name of the cluster [default: the current one]
+    #[arg(long, value_name = "NAME", required = false)]
     cluster: MachineName,
     /// Ports or port ranges, as PORT[-PORT][/udp]
     #[arg(value_name = "PORT", required = true)]
@@ -55,7 +57,7 @@ pub(super) fn run(context: &Context, Port { action }: &Port) -> Result<ExitCode,
             ports::open(context, &change.cluster, &change.ports, sources)?;
             report(context, change)?;
         }
-        Action::Ls { cluster, format } => list(context, cluster, format.is_some())?,
+        Action::Ls { cluster, format } => list(context, cluster, format.is_json())?,
         Action::Rm(change) => {
             ports::close(context, &change.cluster, &change.ports, &change.from)?;
             report(context, change)?;

@@ -8,6 +8,7 @@ use machine_cluster::cluster;
 use machine_control::context::Context;
 use machine_control::failure::Failure;
 use machine_control::machine::{Machine, READY_LIMIT};
+use machine_control::planner::Plan;
 use machine_types::{MachineName, State};
 
 use crate::commands::force::Confirmed;
@@ -18,7 +19,8 @@ const STATE_LIMIT: Duration = Duration::from_secs(10);
 /// Flags of `cluster start`.
 #[derive(Debug, Args)]
 pub(super) struct Start {
-    /// Name of the cluster
+    /// Name of the cluster [default: the current one]
+    #[arg(long = "cluster", value_name = "NAME", required = false)]
     name: MachineName,
     /// Seconds to wait for each step on a machine
     #[arg(long, default_value_t = READY_LIMIT.as_secs(), value_name = "SECONDS")]
@@ -29,6 +31,7 @@ pub(super) struct Start {
 #[derive(Debug, Args)]
 pub(super) struct Stop {
     /// Name of the cluster
+    #[arg(long = "cluster", value_name = "NAME")]
     name: MachineName,
     #[command(flatten)]
     confirmed: Confirmed,
@@ -50,7 +53,7 @@ pub(super) fn stop(context: &Context, args: &Stop) -> Result<ExitCode, Failure> 
     let names = select_machines(context, name, |machine| Ok(machine.state(STATE_LIMIT)? != State::Stopped))?;
     if names.is_empty() {
         eprintln!("no machine of cluster `{name}` runs");
-        return Ok(ExitCode::SUCCESS);
+        return Plan::default().approve(args.confirmed.consent()).map(|_| ExitCode::SUCCESS);
     }
     stop_whole(context, &names, args.confirmed.consent())
 }

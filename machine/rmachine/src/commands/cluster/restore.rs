@@ -12,12 +12,13 @@ use machine_control::machine::Machine;
 use machine_types::MachineName;
 
 use super::bucket::{self, Provider};
-use crate::commands::force::Planned;
+use crate::commands::force::Replacing;
 
 /// Flags of `cluster restore`.
 #[derive(Debug, Args)]
 pub(super) struct Restore {
     /// Name of the cluster
+    #[arg(long = "cluster", value_name = "NAME")]
     pub(super) name: MachineName,
     /// Backup to restore: a file, a backup name or an S3 URL.
     /// Use a file from `cluster backup` or `kvctl snapshot save`, a name from `cluster
@@ -36,7 +37,7 @@ pub(super) struct Restore {
     #[command(flatten)]
     provider: Provider,
     #[command(flatten)]
-    pub(super) planned: Planned,
+    pub(super) planned: Replacing,
 }
 
 pub(super) fn run(context: &Context, args: &Restore) -> Result<ExitCode, Failure> {
@@ -46,7 +47,7 @@ pub(super) fn run(context: &Context, args: &Restore) -> Result<ExitCode, Failure
     if args.key.is_some() && backups::settings(context, name).is_ok_and(|settings| settings.upload.is_none())
     {
         eprintln!(
-            "hint: this cluster uploads no backups until you run `rmachine cluster backups set {name} --to …`"
+            "hint: this cluster uploads no backups until you run `rmachine cluster backups set --cluster {name} --to …`"
         );
     }
     Ok(code)

@@ -13,7 +13,7 @@ use machine_control::context::Context;
 use machine_control::failure::Failure;
 use machine_control::joined::provider;
 use machine_control::machine::Machine;
-use machine_control::planner::{Consent, Plan};
+use machine_control::planner::Plan;
 use machine_driver::Scope;
 use machine_types::MachineName;
 
@@ -29,6 +29,7 @@ const LIST_TIMEOUT: Duration = Duration::from_secs(10);
 #[derive(Debug, Args)]
 pub(super) struct Remove {
     /// Name of the cluster
+    #[arg(long = "cluster", value_name = "NAME")]
     name: MachineName,
     /// Also remove the cluster's machines and their data, after a prompt
     #[arg(long)]
@@ -47,7 +48,7 @@ pub(super) fn run(context: &Context, args: &Remove) -> Result<ExitCode, Failure>
     let name = &args.name;
     cluster::reject_newer(context, name)?;
     let directory = context.store.cluster(name);
-    let consent = Consent::new(args.force || args.confirmed.yes, args.confirmed.dry_run);
+    let consent = args.confirmed.consent_or(args.force);
     let mut plan = Plan::default();
     match users::role(&directory) {
         Some(role) if args.destroy && role != Role::Admin => {
@@ -58,7 +59,7 @@ pub(super) fn run(context: &Context, args: &Remove) -> Result<ExitCode, Failure>
                 "this workstation has logged in to cluster `{name}`, so `-f` does not say whether to log out or to destroy it"
             ))
             .hint(format!(
-                "`rmachine cluster logout {name}` leaves the cluster running; `rmachine cluster rm --destroy {name}` \
+                "`rmachine cluster logout --cluster {name}` leaves the cluster running; `rmachine cluster rm --destroy --cluster {name}` \
                  deletes it with its machines"
             )));
         }
@@ -156,8 +157,9 @@ fn machines(
         cluster::reject_logged_out(context, name)?;
     } else if !removes_machines {
         let names: Vec<&str> = machines.iter().map(MachineName::as_str).collect();
-        return Err(Failure::new(format!("cluster `{name}` still has machines: {}", names.join(", ")))
-            .hint(format!("remove them first, or all with `rmachine cluster rm --destroy {name}`")));
+        return Err(Failure::new(format!("cluster `{name}` still has machines: {}", names.join(", "))).hint(
+            format!("remove them first, or all with `rmachine cluster rm --destroy --cluster {name}`"),
+        ));
     }
     machines.extend(cluster::all_machines(context, name)?.into_iter().map(|machine| machine.record.name));
     Ok(machines)

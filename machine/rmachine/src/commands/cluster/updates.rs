@@ -26,7 +26,8 @@ pub(super) struct Updates {
 enum Action {
     /// Turn automatic updates on, or replace their settings
     Set {
-        /// Name of the cluster
+        /// Name of the cluster [default: the current one]
+        #[arg(long = "cluster", value_name = "NAME", required = false)]
         name: MachineName,
         /// Settings of update.conf; SOURCE=URL is required
         #[arg(value_name = "KEY=VALUE", required = true)]

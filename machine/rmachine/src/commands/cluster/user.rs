@@ -18,6 +18,7 @@ use serde_json::{Value, json};
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
+use crate::commands::format::Format;
 use crate::table::align;
 
 /// Arguments of `cluster user`.
@@ -36,15 +37,16 @@ enum Action {
     Add(Add),
     /// List users
     Ls {
-        /// Name of the cluster
+        /// Name of the cluster [default: the current one]
+        #[arg(long, value_name = "NAME", required = false)]
         cluster: MachineName,
-        /// Print as json
-        #[arg(long, value_parser = ["json"])]
-        format: Option<String>,
+        #[command(flatten)]
+        format: Format,
     },
     /// Revoke a user's access, and delete their firewall rules
     Rm {
-        /// Name of the cluster
+        /// Name of the cluster [default: the current one]
+        #[arg(long, value_name = "NAME", required = false)]
         cluster: MachineName,
         /// Name of the user
         user: String,
@@ -56,7 +58,8 @@ enum Action {
 
 #[derive(Debug, Args)]
 struct Add {
-    /// Name of the cluster
+    /// Name of the cluster [default: the current one]
+    #[arg(long, value_name = "NAME", required = false)]
     cluster: MachineName,
     /// Name of the user
     user: String,
@@ -101,7 +104,7 @@ pub(super) fn duration(text: &str) -> Result<Duration, &'static str> {
 pub(super) fn run(context: &Context, User { action }: &User) -> Result<ExitCode, Failure> {
     match action {
         Action::Add(args) => add(context, args)?,
-        Action::Ls { cluster, format } => list(context, cluster, format.is_some())?,
+        Action::Ls { cluster, format } => list(context, cluster, format.is_json())?,
         Action::Rm { cluster, user, keep_rules } => remove(context, cluster, user, *keep_rules)?,
     }
     Ok(ExitCode::SUCCESS)
@@ -154,7 +157,7 @@ fn add(context: &Context, args: &Add) -> Result<(), Failure> {
     }
     if args.withhold_token {
         eprintln!(
-            "hint: a job's log does not get the token of `{name}`; print one on a workstation with `rmachine cluster user add {} {name}`",
+            "hint: a job's log does not get the token of `{name}`; print one on a workstation with `rmachine cluster user add --cluster {} {name}`",
             args.cluster
         );
     } else if user.reusable {
@@ -181,7 +184,7 @@ fn warn_of_closed(context: &Context, cluster: &MachineName, scope: &Scope) {
     for granted in scope.ports.iter().filter_map(|it| it.to_string().parse::<firewall::Ports>().ok()) {
         if firewalls.values().any(|rules| !firewall::is_open(rules, granted)) {
             eprintln!(
-                "warning: the firewall closes {granted}: `rmachine cluster port add {cluster} {granted}` opens it"
+                "warning: the firewall closes {granted}: `rmachine cluster port add --cluster {cluster} {granted}` opens it"
             );
         }
     }
@@ -252,7 +255,7 @@ fn remove(context: &Context, cluster: &MachineName, name: &str, keep_rules: bool
     }
     if listed.is_some_and(|user| user.role == Role::Admin && user.state != State::Invited) {
         eprintln!(
-            "hint: an administrator keeps the keys of machines that it created, and could copy others; `rmachine cluster rotate {cluster}` replaces them"
+            "hint: an administrator keeps the keys of machines that it created, and could copy others; `rmachine cluster rotate --cluster {cluster}` replaces them"
         );
     }
     Ok(())

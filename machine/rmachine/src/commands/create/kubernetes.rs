@@ -137,7 +137,7 @@ pub(super) fn check(
             "cluster `{name}` has Kubernetes already, in another version or with other flags"
         ))
         .hint(format!(
-            "leave out `--kubernetes` to add nodes; `rmachine cluster kubernetes {name}` changes it"
+            "leave out `--kubernetes` to add nodes; `rmachine cluster kubernetes --cluster {name}` changes it"
         ))
         .code(Failure::CHECK_FAILED));
     }

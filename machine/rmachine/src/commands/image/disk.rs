@@ -50,8 +50,8 @@ pub(super) struct Disk {
     #[arg(long)]
     without_login: bool,
     /// Replace the file if it exists
-    #[arg(long, short)]
-    force: bool,
+    #[arg(long, alias = "force", short_alias = 'f')]
+    overwrite: bool,
 }
 
 /// The largest disk size that the state filesystem supports, in MB.
@@ -74,7 +74,7 @@ pub(super) fn run(context: &Context, args: &Disk) -> Result<(), Failure> {
                 .hint("end it with .raw, .img or .qcow2, optionally followed by .gz, or with .box"));
         }
     };
-    check_replaceable(&args.output, args.force)?;
+    check_replaceable(&args.output, args.overwrite)?;
     if args.size > Some(LARGEST) {
         return Err(Failure::new("the disk is too large").hint(format!("choose at most `--size {LARGEST}`")));
     }
@@ -135,7 +135,7 @@ fn check_login(args: &Disk, has_login: bool) -> Result<(), Failure> {
 pub(super) fn check_replaceable(path: &Path, force: bool) -> Result<(), Failure> {
     if path.exists() && !force {
         return Err(Failure::new(format!("{} exists", path.display()))
-            .hint("choose another name, or replace it with --force"));
+            .hint("choose another name, or replace it with `--overwrite`"));
     }
     Ok(())
 }

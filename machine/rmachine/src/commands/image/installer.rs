@@ -32,8 +32,8 @@ pub(super) struct Installer {
     #[arg(long, value_name = "ARGUMENT")]
     delete_karg: Vec<String>,
     /// Replace the file if it exists
-    #[arg(long, short)]
-    force: bool,
+    #[arg(long, alias = "force", short_alias = 'f')]
+    overwrite: bool,
 }
 
 pub(super) fn run(context: &Context, args: &Installer) -> Result<(), Failure> {
@@ -42,7 +42,7 @@ pub(super) fn run(context: &Context, args: &Installer) -> Result<(), Failure> {
         return Err(Failure::new(format!("the name `{name}` does not end with .iso"))
             .hint("write a file such as installer.iso, and copy that to a USB stick with `dd`"));
     }
-    check_replaceable(&args.output, args.force)?;
+    check_replaceable(&args.output, args.overwrite)?;
     let failed = |error: &dyn std::error::Error| Failure::because(format!("could not write {name}"), error);
     // Check now that a disk can store the kernel arguments. Otherwise the problem would only show during installation.
     let installed = BootState {

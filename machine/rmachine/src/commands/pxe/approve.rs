@@ -10,14 +10,14 @@ use machine_types::MachineName;
 
 use super::progress::silent_for;
 use super::{Approve, inventory_file, now, update};
-use crate::commands::tools::only_cluster;
+use crate::current::named_or_current;
 
 /// The longest expected gap, in seconds, between the boot requests of a machine that awaits approval. It is the
 /// machine's retry interval plus a margin.
 const TURN: u64 = 30;
 
 pub(super) fn approve(context: &Context, args: &Approve) -> Result<ExitCode, Failure> {
-    let cluster = only_cluster(context, args.cluster.cluster.as_ref())?;
+    let cluster = named_or_current(context, args.cluster.cluster.as_ref())?;
     let path = inventory_file(context, &cluster);
     crate::named::refresh(context);
     if let Some(owner) = super::host::installed_as(context, args.mac) {

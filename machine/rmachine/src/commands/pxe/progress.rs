@@ -6,15 +6,31 @@ use machine_control::context::Context;
 use machine_control::failure::Failure;
 use machine_pxe::{Approval, Known, Progress};
 use machine_types::MachineName;
+use serde_json::{Value, json};
 
 use super::{known, now};
+use crate::commands::format::Format;
 use crate::table::align;
 
 /// The seconds without a request after which a machine counts as silent. Firmware that wants to boot asks every few
 /// seconds.
 const SILENCE: u64 = 60;
 
-pub(super) fn list(context: &Context, name: &MachineName) -> Result<ExitCode, Failure> {
+pub(super) fn list(context: &Context, name: &MachineName, format: Format) -> Result<ExitCode, Failure> {
+    if format.is_json() {
+        let row = |known: Known| {
+            json!({
+                "Mac": known.mac,
+                "Name": known.name,
+                "Address": known.address,
+                "State": format!("{:?}", known.progress).to_lowercase(),
+                "Seen": (known.seen != 0).then_some(known.seen),
+                "Last": sentence(&known),
+            })
+        };
+        say!("{:#}", Value::from_iter(known(context, name).into_iter().map(row)));
+        return Ok(ExitCode::SUCCESS);
+    }
     let mut lines = vec![["MAC", "NAME", "ADDRESS", "STATE", "SEEN", "LAST"].map(str::to_owned).to_vec()];
     for known in known(context, name) {
         lines.push(vec![

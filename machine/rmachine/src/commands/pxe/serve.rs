@@ -23,7 +23,7 @@ use machine_types::MachineName;
 
 use super::host::ClusterHost;
 use super::{Serve, inventory_file, lan, now, sentence};
-use crate::commands::tools::only_cluster;
+use crate::current::named_or_current;
 use crate::image;
 
 /// The last byte of the boot server's address on the switch. The switch itself has 1.
@@ -35,7 +35,7 @@ const REFRESH_INTERVAL: Duration = Duration::from_secs(20);
 
 /// Serves until Ctrl-C or until `stop` is set.
 pub(super) fn serve(context: &Context, args: &Serve, stop: &AtomicBool) -> Result<ExitCode, Failure> {
-    let name = only_cluster(context, args.cluster.cluster.as_ref())?;
+    let name = named_or_current(context, args.cluster.cluster.as_ref())?;
     if args.listen.is_some() {
         crate::named::refresh(context);
     }

@@ -22,7 +22,7 @@ use machine_pxe::{Approval, Mac, Progress, loader_dirs, read_loader};
 use machine_types::MachineName;
 
 use super::{Cluster, Serve, approve, forget, inventory_file, known, now, serve, update};
-use crate::commands::tools::only_cluster;
+use crate::current::named_or_current;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -48,7 +48,7 @@ pub(super) struct Try {
 }
 
 pub(super) fn run(context: &Context, args: &Try) -> Result<ExitCode, Failure> {
-    let cluster = only_cluster(context, args.cluster.cluster.as_ref())?;
+    let cluster = named_or_current(context, args.cluster.cluster.as_ref())?;
     let [_, a, b, c] = std::process::id().to_be_bytes();
     let mac = args.mac.unwrap_or(Mac([0x52, 0x54, 0x01, a, b, c]));
     if let Some(name) = &args.name {

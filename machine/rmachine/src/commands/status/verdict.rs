@@ -135,8 +135,9 @@ fn problems(report: &Report) -> Vec<String> {
     }
     problems.extend(of_clocks(&report.machines));
     if report.is_switch_gone {
-        problems
-            .push(format!("the switch is gone: `rmachine cluster start {cluster}` reconnects its machines"));
+        problems.push(format!(
+            "the switch is gone: `rmachine cluster start --cluster {cluster}` reconnects its machines"
+        ));
     }
     problems.extend(report.unknown_members.iter().map(|member| of_unknown_member(report, member)));
     problems.extend_from_slice(&report.unfinished);
@@ -179,7 +180,7 @@ fn of_machine(report: &Report, machine: &MachineReport) -> Option<String> {
             Some(format!("the kv of `{name}` does not answer"))
         }
         Some(member) if member.is_learner && has_majority => Some(format!(
-            "`{name}` is a learner, and does not vote in the kv: `rmachine cluster join {cluster} {name}` finishes its \
+            "`{name}` is a learner, and does not vote in the kv: `rmachine cluster join --cluster {cluster} {name}` finishes its \
              joining"
         )),
         None if is_unseen && !machine.is_worker => Some(format!(

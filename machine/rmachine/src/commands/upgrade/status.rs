@@ -46,7 +46,7 @@ impl Updates {
         let number = upgrade.steps.iter().filter(|step| step.outcome().is_some()).count() + 1;
         let activity = watch::line_of(step).map(|line| format!(" ({line})")).unwrap_or_default();
         Some(format!(
-            "the cluster is upgrading `{}`, machine {number} of {}{activity}: `rmachine upgrade --watch {cluster}` \
+            "the cluster is upgrading `{}`, machine {number} of {}{activity}: `rmachine upgrade --watch --cluster {cluster}` \
              follows it",
             step.name,
             upgrade.steps.len()

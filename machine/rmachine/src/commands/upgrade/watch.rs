@@ -84,8 +84,8 @@ pub(super) fn until_done(
 fn follow(context: &Context, name: &MachineName, mut upgrade: Upgrade) -> Result<Upgrade, Failure> {
     let unwatched = |failure: Failure| {
         failure.hint(format!(
-            "the cluster continues by itself: `rmachine upgrade --watch {name}` shows how far it is, and \
-             `rmachine upgrade --cancel {name}` ends it"
+            "the cluster continues by itself: `rmachine upgrade --watch --cluster {name}` shows how far it is, and \
+             `rmachine upgrade --cancel --cluster {name}` ends it"
         ))
     };
     let kv = Kv::of(context, name)?;
@@ -155,7 +155,7 @@ pub(super) fn choices(upgrade: &Upgrade, cluster: &MachineName) -> Option<String
     let waiting = names(upgrade.steps.iter().filter(|step| step.outcome().is_none()));
     upgrade.is_stopped.then(|| {
         format!(
-            "`rmachine upgrade --continue {cluster}` goes on with {waiting}, and `rmachine upgrade --cancel {cluster}` \
+            "`rmachine upgrade --continue --cluster {cluster}` goes on with {waiting}, and `rmachine upgrade --cancel --cluster {cluster}` \
              ends the upgrade"
         )
     })

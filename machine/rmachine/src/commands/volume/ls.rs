@@ -12,6 +12,7 @@ use swarm_api::Timestamp;
 use swarm_api::volumes::{Condition, Phase, VolumeStatus};
 use volume_health::Listing;
 
+use crate::commands::format::Format;
 use crate::manager::Manager;
 use crate::table::align;
 use crate::volumes::{self, Volumes, is_same_machine};
@@ -19,12 +20,8 @@ use crate::volumes::{self, Volumes, is_same_machine};
 /// Flags of `volume ls`.
 #[derive(Debug, Args)]
 pub(super) struct List {
-    /// Print as json
-    #[arg(long)]
-    json: bool,
-    /// Same as --json
-    #[arg(long, value_parser = ["json"])]
-    format: Option<String>,
+    #[command(flatten)]
+    format: Format,
 }
 
 pub(super) fn run(volumes: &Volumes<'_>, listing: &Listing, args: &List) -> Result<(), Failure> {
@@ -36,7 +33,7 @@ pub(super) fn run(volumes: &Volumes<'_>, listing: &Listing, args: &List) -> Resu
     };
     let cluster = volumes.cluster.as_str();
     let now = volumes::now();
-    if args.json || args.format.is_some() {
+    if args.format.is_json() {
         say!("{:#}", Value::from_iter(listing.volumes.iter().map(|status| to_json(status, size(status)))));
     } else {
         let mut lines =

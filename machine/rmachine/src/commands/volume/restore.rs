@@ -6,10 +6,12 @@ use clap::Args;
 use machine_cluster::backups::source::read_key;
 use machine_control::confirm::ask;
 use machine_control::failure::Failure;
+use serde_json::{Value, json};
 use swarm_api::Timestamp;
 use swarm_api::volumes::{Condition, Phase, RestoreRequest, Volume, VolumeStatus};
 use volume_health::{Listing, age};
 
+use crate::commands::format::Format;
 use crate::table::align;
 use crate::volumes::{self, Volumes, now, select, watch};
 
@@ -45,6 +47,8 @@ pub(super) struct Restore {
 pub(super) struct Backups {
     /// Volume whose backups to list: NAME, NAME@MACHINE or its id
     volume: Option<String>,
+    #[command(flatten)]
+    format: Format,
 }
 
 pub(super) fn run(volumes: &Volumes<'_>, listing: &Listing, args: &Restore) -> Result<(), Failure> {
@@ -145,8 +149,16 @@ pub(super) fn list(volumes: &Volumes<'_>, listing: &Listing, args: &Backups) -> 
             Some(status) => status.volume.id.clone(),
             None => in_bucket(volumes, word, false)?.id,
         };
+        let backups = volumes.backups(&id)?;
+        if args.format.is_json() {
+            let rows = backups
+                .iter()
+                .map(|it| json!({ "Time": it.time, "Size": it.bytes, "Snapshot": it.snapshot }));
+            say!("{:#}", Value::from_iter(rows));
+            return Ok(());
+        }
         lines.push(["TIME", "AGE", "SIZE", "SNAPSHOT"].map(str::to_owned).to_vec());
-        lines.extend(volumes.backups(&id)?.iter().map(|backup| {
+        lines.extend(backups.iter().map(|backup| {
             let snapshot = format!("{:.8}", backup.snapshot);
             vec![
                 select::format_time(backup.time),
@@ -158,6 +170,14 @@ pub(super) fn list(volumes: &Volumes<'_>, listing: &Listing, args: &Backups) -> 
     } else {
         let mut saved = Vec::from_iter(volumes.saved()?.into_iter().map(|saved| saved.volume));
         saved.sort_by(|one, other| one.title().cmp(other.title()));
+        if args.format.is_json() {
+            let rows = saved.iter().map(|volume| {
+                let time = volume.last_backup.as_ref().map(|backup| backup.time);
+                json!({ "Id": volume.id, "Name": volume.title(), "Machine": volume.hostname, "LastBackup": time })
+            });
+            say!("{:#}", Value::from_iter(rows));
+            return Ok(());
+        }
         lines.push(["NAME", "MACHINE", "ID", "LAST BACKUP"].map(str::to_owned).to_vec());
         lines.extend(saved.iter().map(|volume| {
             vec![

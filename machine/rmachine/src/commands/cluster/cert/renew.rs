@@ -28,7 +28,8 @@ const INTERIM_LABEL: &str = "rmachine.renews";
 /// Flags of `cluster cert renew`.
 #[derive(Debug, Args)]
 pub(super) struct Renew {
-    /// Name of the cluster
+    /// Name of the cluster [default: the current one]
+    #[arg(long, value_name = "NAME", required = false)]
     pub(super) cluster: MachineName,
     /// Name of the application
     name: String,
@@ -52,8 +53,9 @@ pub(super) fn renew(
     listed.retain(|(record, _)| contents.values().any(|content| holds(content, record)));
     found.retain(|secret| contents.contains_key(id_of(secret)));
 
-    let by_hand =
-        format!("replace it by hand, with `rmachine cluster cert issue {cluster} {name} --prefix PREFIX`");
+    let by_hand = format!(
+        "replace it by hand, with `rmachine cluster cert issue --cluster {cluster} {name} --prefix PREFIX`"
+    );
     let Some((newest, _)) = listed.last() else {
         return Err(Failure::new(format!("no swarm secret has a certificate of `{name}`")).hint(by_hand));
     };

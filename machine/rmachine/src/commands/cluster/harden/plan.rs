@@ -111,7 +111,7 @@ pub(in crate::commands) fn note(facts: &Facts, cluster: &MachineName) -> Option<
     }
     (!settings.is_empty()).then(|| {
         format!(
-            "safer settings exist ({}): see `rmachine cluster harden {cluster} --dry-run`",
+            "safer settings exist ({}): see `rmachine cluster harden --cluster {cluster} --dry-run`",
             list(&settings)
         )
     })
@@ -168,7 +168,7 @@ impl Plan {
         if facts.is_creator && facts.users.iter().any(is_colleague) {
             let advice = format!(
                 "the other administrators cannot revoke this workstation's keys; exchange them for a login with \
-                 `rmachine cluster hand-over {} YOUR-NAME --recovery-key FILE`",
+                 `rmachine cluster hand-over --cluster {} YOUR-NAME --recovery-key FILE`",
                 facts.cluster
             );
             self.left.push((Setting::Creator, advice));
@@ -352,7 +352,7 @@ mod tests {
         let new = Facts { are_keys_closed: false, ..hardened() };
         assert_eq!(
             note(&new, &name("prod")).unwrap(),
-            "safer settings exist (keys): see `rmachine cluster harden prod --dry-run`"
+            "safer settings exist (keys): see `rmachine cluster harden --cluster prod --dry-run`"
         );
         assert_eq!(note(&Facts { has_workers: false, ..new }, &name("prod")), None);
         let mixed = Facts { older: vec![name("old")], ..hardened() };

@@ -70,7 +70,9 @@ fn healthy() -> Report {
 #[test]
 fn a_cluster_that_is_not_hardened_gets_a_note_and_is_healthy() {
     let seen = of(&Report { safety: Some(Default::default()), ..healthy() });
-    assert!(seen["Notes"][0].as_str().unwrap().contains("`rmachine cluster harden demo --dry-run`"));
+    assert!(
+        seen["Notes"][0].as_str().unwrap().contains("`rmachine cluster harden --cluster demo --dry-run`")
+    );
     assert_eq!(seen["Healthy"], true);
 }
 
@@ -79,7 +81,7 @@ fn each_fault_is_one_problem_and_makes_the_cluster_unhealthy() {
     let faults: [(fn(&mut Report), &str); 14] = [
         (|it| it.leader = None, "the kv has no leader"),
         (|it| it.fleet_error = Some("503".into()), "the fleet does not answer: 503"),
-        (|it| it.machines[2].member = Some(member(3, "c", true)), "`rmachine cluster join demo c`"),
+        (|it| it.machines[2].member = Some(member(3, "c", true)), "`rmachine cluster join --cluster demo c`"),
         (|it| it.machines[2].revision = None, "the kv of `c` does not answer"),
         (|it| it.machines[2].is_in_fleet = false, "the fleet does not see `c`"),
         (|it| it.machines[2].state = Some(State::Stopped), "`c` is stopped: `rmachine start c`"),

@@ -97,12 +97,14 @@ fn it_runs_on_the_cluster(cloud: &Cloud) {
     assert_eq!(docker(cloud, "config ls -q; docker service ls -q"), "");
     let output = cloud.ok(&format!("cd shop; {DEPLOY} 2>&1"));
     let address = cloud.ok("rmachine ip a");
-    for text in
-        [&format!("{address}:8080"), "127.0.0.1:5432 on ", "`rmachine cluster port add prod 8080/tcp`"]
-    {
+    for text in [
+        &format!("{address}:8080"),
+        "127.0.0.1:5432 on ",
+        "`rmachine cluster port add --cluster prod 8080/tcp`",
+    ] {
         assert!(output.contains(text), "{output}");
     }
-    assert!(!output.contains("port add prod 5432"), "{output}");
+    assert!(!output.contains("port add --cluster prod 5432"), "{output}");
     cloud.prints("echo 'ports: [8080]' >> cluster.yaml; rmachine apply -y", "add public port 8080/tcp");
     the_shop_works(cloud);
 }

@@ -120,7 +120,10 @@ fn a_cluster_finishes_an_upgrade_whose_workstation_is_gone() {
     cloud.ok("RMACHINE_HOSTBOX=picky rmachine upgrade a b c w > log 2>&1 &
         timeout 100 sh -c 'until grep -q \"has the upgrade\" log; do sleep 0.05; done' || ! cat log
         kill -9 $!; rm -r .rmachine");
-    cloud.prints("! rmachine -s second status --cluster prod", "`rmachine upgrade --watch prod` follows it");
+    cloud.prints(
+        "! rmachine -s second status --cluster prod",
+        "`rmachine upgrade --watch --cluster prod` follows it",
+    );
     cloud.prints(
         "! rmachine -s second upgrade --watch prod",
         "machine `b` has failed: the host runs its old daemons",

@@ -15,7 +15,7 @@ fn a_cluster_is_closed_until_a_port_is_opened_and_follows_its_workstation() {
         "rmachine create -d hetzner --hetzner-ssh-user ubuntu --engine-opt cgroup-parent={} --cluster prod",
         cloud.cgroup()
     );
-    prints(&format!("{create} --hetzner-cluster-network a"), "rmachine cluster port add prod 80");
+    prints(&format!("{create} --hetzner-cluster-network a"), "rmachine cluster port add --cluster prod 80");
     cloud.ok(&format!("{create} b"));
     prints(&format!("! {create} --hetzner-no-cluster-network c"), "which `c` is not in");
     prints(&format!("! HCLOUD_TOKEN=other {create} c"), "lists no network of cluster `prod`");
@@ -124,7 +124,7 @@ fn a_plain_cluster_is_hardened_while_it_serves() {
 
     cloud.prints("rmachine cluster user add prod blog --role deploy --stack blog --port 81", "closes 81/tcp");
     cloud.ok("rmachine -s second cluster login $(rmachine cluster user add prod ops --role admin)");
-    cloud.prints(&format!("{HARDEN} --dry-run"), "`rmachine cluster hand-over prod YOUR-NAME");
+    cloud.prints(&format!("{HARDEN} --dry-run"), "`rmachine cluster hand-over --cluster prod YOUR-NAME");
 }
 
 /// Removes the labels with which the store records the default volume policy. No request can do that.

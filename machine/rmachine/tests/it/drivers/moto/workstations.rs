@@ -89,7 +89,9 @@ fn workers_stay_in_their_role(cloud: &Cloud) {
     cloud.ok(put);
     start("w", "before", &on_manager);
     cloud.eventually(&runs("a", "before"));
-    let advice = || cloud.ok("rmachine status --cluster prod 2>&1").matches("harden prod` ends that").count();
+    let advice = || {
+        cloud.ok("rmachine status --cluster prod 2>&1").matches("harden --cluster prod` ends that").count()
+    };
     assert_eq!(advice(), 2);
     cloud.ok(&format!("rmachine cluster harden prod < /dev/null; ! {put}"));
     assert_eq!(advice(), 0);
@@ -156,7 +158,7 @@ fn a_second_workstation_replaces_upgrades_restores_and_rotates_without_the_first
         "rmachine -s stolen ssh a sudo test ! -e /var/lib/fleet/tls; rmachine -s stolen cluster join prod a",
     );
     lists(&cloud, ".rmachine", "a c");
-    cloud.prints("! rmachine -s stolen cluster rm -f prod", "`rmachine cluster logout prod`");
+    cloud.prints("! rmachine -s stolen cluster rm -f prod", "`rmachine cluster logout --cluster prod`");
     cloud.prints("rmachine -s stolen cluster rm prod", "logged out");
     assert_eq!(cloud.ok("ls stolen/clusters/prod"), "former-cas");
     cloud.ok("rmachine status --cluster prod");
@@ -256,7 +258,7 @@ fn a_learner_is_a_problem_that_a_colleague_solves(cloud: &Cloud, create: &str) {
     cloud.configure(&format!("ip rule del {route}"));
     for path in ["first", ".rmachine", "reader"] {
         cloud.eventually(&format!(
-            "! rmachine -s {path} status --cluster prod > status; grep '`rmachine cluster join prod x`' status"
+            "! rmachine -s {path} status --cluster prod > status; grep '`rmachine cluster join --cluster prod x`' status"
         ));
     }
     cloud.ok("rmachine cluster join prod x");
@@ -279,7 +281,7 @@ fn only_destroy_destroys(cloud: &Cloud) {
     cloud.prints("! rmachine -s reader cluster rm --destroy -f prod", "needs the role `admin`");
     cloud.prints("rmachine -s reader cluster logout prod", "logged out");
     assert_eq!(cloud.ok("rmachine -s reader ls -q; rmachine -s reader cluster ls -q"), "");
-    cloud.prints("! rmachine cluster rm -f prod", "`rmachine cluster rm --destroy prod`");
+    cloud.prints("! rmachine cluster rm -f prod", "`rmachine cluster rm --destroy --cluster prod`");
     for path in ["first", ".rmachine"] {
         cloud
             .prints(&format!("! rmachine -s {path} cluster rm --destroy prod"), "w is deleted with its data");

@@ -93,7 +93,10 @@ fn a_colleague_sees_and_finishes_a_recovery() {
     let story = stories::RECOVER;
     let Some(cloud) = story.start() else { return };
     assert!(cloud.interrupt(story.command, Cut::kill_at("serves the cluster")));
-    cloud.prints("! rmachine -s second status --cluster prod", "`rmachine cluster recover prod` finishes it");
+    cloud.prints(
+        "! rmachine -s second status --cluster prod",
+        "`rmachine cluster recover --cluster prod` finishes it",
+    );
     story.repeat(&cloud, SECOND);
 }
 
@@ -106,7 +109,10 @@ fn a_colleague_sees_and_finishes_a_rotation() {
     assert!(
         cloud.interrupt(story.command, Cut { signal: Signal::Interrupt, ..Cut::kill_at("done-engine-") })
     );
-    cloud.prints("! rmachine -s second status --cluster prod", "`rmachine cluster rotate prod` continues");
+    cloud.prints(
+        "! rmachine -s second status --cluster prod",
+        "`rmachine cluster rotate --cluster prod` continues",
+    );
     story.repeat(&cloud, SECOND);
 
     cloud.prints("! rmachine status --cluster prod", "`rmachine cluster login -f TOKEN`");
