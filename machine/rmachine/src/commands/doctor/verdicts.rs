@@ -323,7 +323,7 @@ fn ports(facts: &Facts) -> Vec<Verdict> {
         machines(facts).flat_map(|(name, it)| it.port_warnings.iter().map(move |text| (name, text)));
     let warning = |(name, text): (&MachineName, &String)| {
         if text.starts_with(UNSERVED) {
-            return verdict(Level::Warning, "processes", text, format!("rmachine start {name}"));
+            return verdict(Level::Warning, "ports", text, format!("rmachine start {name}"));
         }
         let otherwise = if text.contains(NEEDS_ROOT) {
             "allow low ports with `sudo sysctl net.ipv4.ip_unprivileged_port_start=0`"

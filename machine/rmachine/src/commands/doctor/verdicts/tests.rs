@@ -131,7 +131,7 @@ fn each_fault_is_one_verdict_with_its_remedy() {
         (|it| dev(it).port_warnings.push("only root may open port 80".into()), "ports", Warning, "sysctl"),
         (
             |it| dev(it).port_warnings.push("no process serves the shares".into()),
-            "processes",
+            "ports",
             Warning,
             "start dev",
         ),
