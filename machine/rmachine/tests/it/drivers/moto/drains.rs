@@ -129,7 +129,10 @@ fn a_cluster_finishes_an_upgrade_whose_workstation_is_gone() {
         "machine `b` has failed: the host runs its old daemons",
     );
     assert_eq!(with("picky"), "a");
-    cloud.prints("! rmachine -s second status --cluster prod", "--continue prod` goes on with `c`, `w`");
+    cloud.prints(
+        "! rmachine -s second status --cluster prod",
+        "--continue --cluster prod` goes on with `c`, `w`",
+    );
     cloud.prints("! rmachine -s reader upgrade --continue prod", "needs the role `admin`");
     cloud.ok("rmachine -s second upgrade --continue prod");
     assert_eq!(with("picky"), "a c w");
