@@ -103,7 +103,7 @@ mod tests {
             ("start", None),
             ("start --cluster prod", Some("prod")),
             ("start --timeout 5 prod", Some("prod")),
-            ("user rm ann", None),
+            ("cert renew db", None),
             ("user rm prod ann", Some("prod")),
             ("user rm test --cluster=prod", Some("prod")),
             ("join web db", None),
@@ -136,6 +136,21 @@ mod tests {
         for line in
             ["rm --destroy -y", "stop -y", "recover -y", "restore file", "rotate -y", "logout", hand_over]
         {
+            assert_eq!(cluster_of(line), Err(clap::error::ErrorKind::MissingRequiredArgument), "{line}");
+        }
+    }
+
+    #[test]
+    fn commands_that_grant_or_end_access_need_the_name() {
+        for line in [
+            "user add ann --role admin",
+            "user rm ann",
+            "cert issue db --prefix /db/",
+            "cert revoke db",
+            "recovery-key key",
+            "token --rotate",
+            "harden",
+        ] {
             assert_eq!(cluster_of(line), Err(clap::error::ErrorKind::MissingRequiredArgument), "{line}");
         }
     }

@@ -153,7 +153,7 @@ struct Token {
     #[arg(long)]
     manager: bool,
     /// Create a new token; the old one becomes invalid
-    #[arg(long)]
+    #[arg(long, requires = "name")]
     rotate: bool,
 }
 

@@ -41,20 +41,20 @@ pub(crate) const EXAMPLES: &[(&str, &str)] = &[
     ),
     (
         "cluster cert",
-        "rmachine cluster cert issue db --prefix /service/db/
+        "rmachine cluster cert issue --cluster prod db --prefix /service/db/
          rmachine cluster cert ls",
     ),
-    ("cluster cert issue", "rmachine cluster cert issue db --prefix /service/db/"),
+    ("cluster cert issue", "rmachine cluster cert issue --cluster prod db --prefix /service/db/"),
     ("cluster cert ls", "rmachine cluster cert ls"),
     ("cluster cert renew", "rmachine cluster cert renew db"),
-    ("cluster cert revoke", "rmachine cluster cert revoke db"),
+    ("cluster cert revoke", "rmachine cluster cert revoke --cluster prod db"),
     ("cluster create", "rmachine cluster create demo"),
     ("cluster export", "rmachine cluster export infra    # writes infra/cluster.yaml"),
     ("cluster hand-over", "rmachine cluster hand-over --cluster prod ann --recovery-key prod.key"),
     (
         "cluster harden",
-        "rmachine cluster harden --dry-run
-         rmachine cluster harden --worker-prefix /services/",
+        "rmachine cluster harden --cluster prod --dry-run
+         rmachine cluster harden --cluster prod --worker-prefix /services/",
     ),
     (
         "cluster join",
@@ -131,7 +131,7 @@ pub(crate) const EXAMPLES: &[(&str, &str)] = &[
     (
         "cluster token",
         "rmachine cluster token
-         rmachine cluster token --manager --rotate",
+         rmachine cluster token --cluster prod --manager --rotate",
     ),
     (
         "cluster updates",
@@ -143,16 +143,16 @@ pub(crate) const EXAMPLES: &[(&str, &str)] = &[
     ("cluster updates show", "rmachine cluster updates show"),
     (
         "cluster user",
-        "rmachine cluster user add ann --role read
+        "rmachine cluster user add --cluster prod ann --role read
          rmachine cluster user ls",
     ),
     (
         "cluster user add",
-        "rmachine cluster user add ann --role admin
-         rmachine cluster user add shop-ci --role deploy --stack shop --ci",
+        "rmachine cluster user add --cluster prod ann --role admin
+         rmachine cluster user add --cluster prod shop-ci --role deploy --stack shop --ci",
     ),
     ("cluster user ls", "rmachine cluster user ls --cluster prod"),
-    ("cluster user rm", "rmachine cluster user rm ann"),
+    ("cluster user rm", "rmachine cluster user rm --cluster prod ann"),
     (
         "completion",
         "source <(rmachine completion bash)     # in ~/.bashrc

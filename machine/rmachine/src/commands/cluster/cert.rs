@@ -28,6 +28,9 @@ pub(super) struct Cert {
 #[derive(Debug, Subcommand)]
 enum Action {
     /// Issue a certificate for access to one key prefix
+    #[command(
+        override_usage = "rmachine cluster cert issue [OPTIONS] --cluster <NAME> --prefix <PREFIX>\n       <NAME>"
+    )]
     Issue(issue::Issue),
     /// Replace a certificate in its swarm secret, and revoke the old one
     ///
@@ -43,8 +46,8 @@ enum Action {
     },
     /// Revoke certificates, and close the connections that use them
     Revoke {
-        /// Name of the cluster [default: the current one]
-        #[arg(long, value_name = "NAME", required = false)]
+        /// Name of the cluster
+        #[arg(long, value_name = "NAME")]
         cluster: MachineName,
         /// Application name (revokes all its certificates) or certificate serial number
         #[arg(value_name = "NAME|SERIAL")]

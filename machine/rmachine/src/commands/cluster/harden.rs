@@ -36,8 +36,8 @@ use stacks::Owner;
 /// Arguments of `cluster harden`.
 #[derive(Debug, Args)]
 pub(super) struct Harden {
-    /// Name of the cluster [default: the current one]
-    #[arg(long = "cluster", value_name = "NAME", required = false)]
+    /// Name of the cluster
+    #[arg(long = "cluster", value_name = "NAME")]
     name: MachineName,
     /// Let units on workers keep writing the store's keys below this prefix
     #[arg(long, value_name = "PREFIX", value_parser = prefix)]

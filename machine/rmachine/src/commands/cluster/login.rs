@@ -36,8 +36,8 @@ pub(super) struct Login {
 /// Flags of `cluster recovery-key`.
 #[derive(Debug, Args)]
 pub(super) struct RecoveryKey {
-    /// Name of the cluster [default: the current one]
-    #[arg(long = "cluster", value_name = "NAME", required = false)]
+    /// Name of the cluster
+    #[arg(long = "cluster", value_name = "NAME")]
     name: MachineName,
     /// File to write; it gives full access to the cluster
     file: PathBuf,

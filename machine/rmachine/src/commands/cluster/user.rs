@@ -45,8 +45,8 @@ enum Action {
     },
     /// Revoke a user's access, and delete their firewall rules
     Rm {
-        /// Name of the cluster [default: the current one]
-        #[arg(long, value_name = "NAME", required = false)]
+        /// Name of the cluster
+        #[arg(long, value_name = "NAME")]
         cluster: MachineName,
         /// Name of the user
         user: String,
@@ -58,8 +58,8 @@ enum Action {
 
 #[derive(Debug, Args)]
 struct Add {
-    /// Name of the cluster [default: the current one]
-    #[arg(long, value_name = "NAME", required = false)]
+    /// Name of the cluster
+    #[arg(long, value_name = "NAME")]
     cluster: MachineName,
     /// Name of the user
     user: String,

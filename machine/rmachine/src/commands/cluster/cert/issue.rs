@@ -29,8 +29,8 @@ pub(super) const BUNDLE_START: &str = "Endpoints: ";
 /// Flags of `cluster cert issue`.
 #[derive(Debug, Args)]
 pub(super) struct Issue {
-    /// Name of the cluster [default: the current one]
-    #[arg(long, value_name = "NAME", required = false)]
+    /// Name of the cluster
+    #[arg(long, value_name = "NAME")]
     pub(super) cluster: MachineName,
     /// Name of the application
     #[arg(value_parser = application_name)]
