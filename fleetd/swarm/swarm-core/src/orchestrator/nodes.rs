@@ -2,29 +2,32 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use swarm_api::{Nanos, Timestamp};
+use swarm_api::{Nanos, SECOND, Timestamp};
 
 use super::Pass;
 use crate::{Change, NodeHealth, NodeRecord, State};
+
+/// How much longer machines get to return from an outage of the store if most of them are missing, as after a power cut.
+/// They boot at different speeds, and the first one would otherwise get all tasks.
+const BOOT_GRACE: Nanos = 30 * SECOND;
 
 /// Tracks the machines that have lost contact. It is not stored, so a new leader restarts the grace period.
 #[derive(Debug)]
 pub(super) struct Liveness {
     patient_until: Timestamp,
+    /// The end of the [`BOOT_GRACE`], if this term began after an outage.
+    booting_until: Option<Timestamp>,
     missing_since: BTreeMap<String, Timestamp>,
 }
 
 impl Liveness {
     pub(super) fn new(patient_until: Timestamp) -> Self {
-        Self { patient_until, missing_since: BTreeMap::new() }
+        Self { patient_until, booting_until: None, missing_since: BTreeMap::new() }
     }
 
     pub(super) fn check(&mut self, pass: &mut Pass<'_>, draining: &BTreeSet<String>) {
         let state = pass.state;
-        if pass.now >= self.patient_until {
-            // End the grace period permanently, in case the clock goes back.
-            self.patient_until = Timestamp::default();
-        }
+        self.update_patience(state, pass.now);
         self.missing_since
             .retain(|machine, _| state.nodes.contains_key(machine) && !state.presences.contains_key(machine));
         for (machine, presence) in &state.presences {
@@ -53,6 +56,22 @@ impl Liveness {
         }
     }
 
+    fn update_patience(&mut self, state: &State, now: Timestamp) {
+        if now < self.patient_until {
+            self.booting_until.get_or_insert(self.patient_until + BOOT_GRACE);
+        }
+        if let Some(end) = self.booting_until
+            && now < end
+            && are_most_missing(state)
+        {
+            self.patient_until = end;
+        }
+        if now >= self.patient_until {
+            // End the grace period permanently, in case the clock goes back.
+            self.patient_until = Timestamp::default();
+        }
+    }
+
     fn new_health(&mut self, pass: &mut Pass<'_>, machine: &str, draining: bool) -> Option<NodeHealth> {
         let known = pass.state.health.get(machine);
         if let Some(presence) = pass.state.presences.get(machine) {
@@ -71,6 +90,12 @@ impl Liveness {
         pass.has_reached(self.patient_until.max(*since + grace(pass.state)))
             .then(|| NodeHealth { down: true, ..known.clone() })
     }
+}
+
+/// Whether more than half of the machines that do not count as down are out of contact.
+fn are_most_missing(state: &State) -> bool {
+    let expected = || state.nodes.keys().filter(|machine| !state.is_down(machine));
+    expected().filter(|machine| !state.presences.contains_key(*machine)).count() * 2 > expected().count()
 }
 
 /// Returns the grace period between the expiry of a machine's lease and the replacement of its tasks.

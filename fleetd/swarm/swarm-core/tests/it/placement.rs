@@ -1,12 +1,45 @@
 //! Tests where tasks are placed, and the reasons reported when they cannot be placed.
 
 use serde_json::json;
-use swarm_api::TaskState::Pending;
+use swarm_api::TaskState::{Failed, Pending};
 use swarm_api::agent::AttachRequest;
 use swarm_core::Change;
 use swarm_core::placement::Reservation;
 
 use crate::world::{GIB, World, replicas};
+
+/// Returns three machines with a replica each, of which `missing` are not back from an outage of the store.
+fn after_outage(missing: &[&str]) -> World {
+    let mut world = World::new(3);
+    world.create("web", &[replicas(3)]);
+    world.run(3);
+    world.elect_after_outage();
+    missing.iter().for_each(|machine| world.disconnect(machine));
+    world
+}
+
+#[test]
+fn replicas_stay_spread_if_machines_boot_at_different_speeds_after_a_power_cut() {
+    let mut world = after_outage(&["m1", "m2"]);
+    world.end_containers(Failed);
+    for machine in ["m1", "m2"] {
+        world.run(12);
+        world.connect(machine);
+    }
+    world.run(10);
+    assert_eq!(world.running("web"), "v1@m0 v1@m1 v1@m2");
+}
+
+#[test]
+fn machines_that_do_not_return_from_an_outage_are_given_up_and_a_single_one_at_once() {
+    for (missing, seconds) in [(&["m2"][..], 6), (&["m1", "m2"], 36)] {
+        let mut world = after_outage(missing);
+        world.run(seconds - 2);
+        assert!(!world.state.is_down("m2"));
+        world.run(2);
+        assert!(world.state.is_down("m2"));
+    }
+}
 
 #[test]
 fn a_preference_spreads_over_labels_before_machines() {

@@ -288,6 +288,12 @@ impl World {
         self.wake_at = Some(self.now);
     }
 
+    /// Elects the first leader after an outage of the store.
+    pub(crate) fn elect_after_outage(&mut self) {
+        self.leader = Orchestrator::new(self.now + 5 * SECOND);
+        self.wake_at = Some(self.now);
+    }
+
     pub(crate) fn set_heartbeat(&mut self, period: Nanos) {
         let mut swarm = Swarm::default();
         swarm.spec.dispatcher.heartbeat_period = period;
