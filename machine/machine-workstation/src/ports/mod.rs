@@ -35,6 +35,7 @@ use machine_core::driver::Forward;
 use machine_core::files;
 use machine_core::ports::{ENGINE_PORT, FLEET_PORT, KV_PORT, SSH_PORT};
 use machine_core::published::MachinePort;
+use machine_store::Store;
 use machine_types::{MachineName, State};
 use scaled_timeout::scaled;
 use serde::{Deserialize, Serialize};
@@ -93,16 +94,24 @@ pub struct ContainerPort {
     pub note: String,
     /// Whether the port is published on only one address of the machine, so that only the companion can reach it.
     pub inner: bool,
+    /// Whether the port belongs to the routing mesh, so that every member answers the same on it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    is_of_mesh: bool,
 }
 
 impl ContainerPort {
     /// Creates a port that is published on all addresses of the machine.
     pub fn new(forward: Forward, container: String, note: String) -> Self {
-        Self { forward, container, note, inner: false }
+        Self { forward, container, note, inner: false, is_of_mesh: false }
     }
 
     pub fn port(&self) -> MachinePort {
         MachinePort { protocol: self.forward.protocol, port: self.forward.guest_port }
+    }
+
+    /// Whether this is the same port of the routing mesh on another member, and has its own number on the workstation.
+    fn stands_in_for(&self, other: &Self) -> bool {
+        self.is_of_mesh && other.is_of_mesh && self.note.is_empty() && self.port() == other.port()
     }
 }
 
@@ -206,8 +215,27 @@ pub fn call_companion(
 pub fn warnings(machine: &Machine) -> Vec<String> {
     let ports = known(machine);
     // A port that the user closed needs no warning.
-    let unexpected = ports.iter().filter(|port| !port.note.is_empty() && port.note != CLOSED);
-    unexpected.map(|port| warning(&machine.record.name, port)).chain(revival::warning(machine)).collect()
+    let mut unexpected = Vec::from_iter(ports.iter().filter(|it| !it.note.is_empty() && it.note != CLOSED));
+    if !unexpected.is_empty() {
+        let of_members = of_other_members(machine);
+        unexpected.retain(|port| !of_members.iter().any(|other| other.stands_in_for(port)));
+    }
+    let warnings = unexpected.into_iter().map(|port| warning(&machine.record.name, port));
+    warnings.chain(revival::warning(machine)).collect()
+}
+
+/// Returns the published ports of the other local machines in a machine's cluster.
+fn of_other_members(machine: &Machine) -> Vec<ContainerPort> {
+    let cluster = &machine.record.host_options.cluster;
+    let (Some(_), Ok(store)) = (cluster, Store::at(&machine.place.store)) else { return Vec::new() };
+    let is_member = |name: &MachineName| store.load(name).is_ok_and(|it| it.host_options.cluster == *cluster);
+    let names = store.names().unwrap_or_default();
+    let others = names.iter().filter(|name| **name != machine.record.name && is_member(name));
+    others
+        .flat_map(|name| {
+            request_from(&store.machine(name), Request::Known, SHORT_TIMEOUT).unwrap_or_default()
+        })
+        .collect()
 }
 
 /// Returns the published ports as the companion knows them, without a wait.

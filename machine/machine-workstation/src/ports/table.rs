@@ -68,7 +68,7 @@ impl Table {
     }
 
     pub(super) fn list(&self) -> Vec<ContainerPort> {
-        self.published.iter().map(|(binding, opened)| opened.shown(*binding)).collect()
+        self.published.iter().map(|(binding, opened)| opened.shown(*binding, &self.mesh)).collect()
     }
 
     /// Returns whether this port number on the workstation is used by this machine and by no other program, so that a
@@ -308,7 +308,7 @@ impl Opened {
         Some(self.front.backend.as_ref().unwrap_or(forward))
     }
 
-    fn shown(&self, (port, only_at): Binding) -> ContainerPort {
+    fn shown(&self, (port, only_at): Binding, mesh: &BTreeSet<MachinePort>) -> ContainerPort {
         let here = match &self.way {
             Way::Hypervisor(forward) | Way::Ssh(forward) | Way::Users(forward) => here(forward),
             Way::Closed => SocketAddr::new(LOCALHOST, 0),
@@ -323,6 +323,7 @@ impl Opened {
             container: self.container.clone(),
             note: self.note.clone(),
             inner: only_at.is_some(),
+            is_of_mesh: mesh.contains(&port),
         }
     }
 }

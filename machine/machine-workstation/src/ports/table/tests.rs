@@ -166,11 +166,16 @@ async fn a_port_of_the_mesh_takes_its_number_once_that_is_free_but_a_containers_
     table.reconcile(&vm, &[], published.clone(), true).await.unwrap();
     assert_eq!(Vec::from_iter(table.displaced().map(has_free_number)), [false]);
 
+    let displaced = table.list();
     drop(other_member);
     table.reconcile(&vm, &[], published, true).await.unwrap();
     assert_eq!(vm.arrival((LOCALHOST, of_mesh)).await, Some(of_mesh));
     assert_eq!(vm.arrival((LOCALHOST, of_container)).await, None);
     assert_eq!(table.displaced().count(), 0);
+
+    // A displaced port needs no warning if another member has its number.
+    let is_covered = |port| table.list().iter().any(|other| other.stands_in_for(port));
+    assert_eq!(Vec::from_iter(displaced.iter().map(is_covered)), [true, false]);
 }
 
 #[tokio::test]
