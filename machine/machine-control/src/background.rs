@@ -59,6 +59,12 @@ pub(crate) fn ensure_watcher(machine: &Machine, _shield: &Shield) -> Result<(), 
     command.spawn().map(drop).map_err(failed)
 }
 
+/// Returns whether a watcher runs for the machine with this directory.
+pub fn has_watcher(dir: &Path) -> bool {
+    File::open(dir.join(LOCK))
+        .is_ok_and(|lock| matches!(lock.try_lock_shared(), Err(TryLockError::WouldBlock)))
+}
+
 /// Opens the watcher's lock file for the QEMU with this `pid`. Each run of the machine gets a new file, because the
 /// watcher of the previous run may still hold its lock on the old file.
 fn open_lock(path: &Path, pid: i32) -> io::Result<File> {

@@ -13,7 +13,7 @@ use std::process::{Command, ExitCode, Stdio};
 use std::sync::mpsc::Receiver;
 use std::time::{Duration, Instant};
 
-use machine_control::background::{SIGNALS, hypervisor_pid};
+use machine_control::background::{SIGNALS, has_watcher, hypervisor_pid};
 use machine_control::context::Context;
 use machine_control::engine;
 use machine_control::failure::{Failure, warn};
@@ -103,8 +103,11 @@ fn missing(dir: &Path) -> [bool; 3] {
 /// Returns which processes are [`missing`] while no command works on the machine.
 fn dead(dir: &Path, store: &Path, name: &MachineName) -> [bool; 3] {
     let found = missing(dir);
-    let is_locked = || Store::at(store).is_ok_and(|store| store.is_locked(name));
-    if found.contains(&true) && is_locked() { [false; 3] } else { found }
+    if found.contains(&true) && is_locked(store, name) { [false; 3] } else { found }
+}
+
+fn is_locked(store: &Path, name: &MachineName) -> bool {
+    Store::at(store).is_ok_and(|store| store.is_locked(name))
 }
 
 /// Returns a warning if a background process of a local machine is dead. That lasts if the watcher has died too.
@@ -113,7 +116,11 @@ pub(crate) fn warning(machine: &Machine) -> Option<String> {
     let name = &machine.record.name;
     let look = || dead(&machine.place.dir, &machine.place.store, name);
     if !look().contains(&true) {
-        return None;
+        // A command that holds the machine's lock may be about to start a watcher.
+        let is_unwatched = !is_locked(&machine.place.store, name) && !has_watcher(&machine.place.dir);
+        return is_unwatched.then(|| {
+            format!("{UNSERVED} `{name}` at a logout, so it would lose power: `rmachine start {name}` repairs that")
+        });
     }
     std::thread::sleep(scaled(STARTUP));
     let found = ["published ports", "shares", "Docker socket"].into_iter().zip(look());
@@ -143,9 +150,9 @@ pub fn run(context: &Context, name: &MachineName) -> Result<ExitCode, Failure> {
 }
 
 /// Starts the missing background processes of a running machine, including its watcher. Returns whether a local
-/// machine lacked its ports, shares or socket. Failures are printed as warnings. The caller holds the machine's lock.
+/// machine lacked one. Failures are printed as warnings. The caller holds the machine's lock.
 pub fn repair(context: &Context, machine: &mut Machine) -> bool {
-    let was_broken = missing(&machine.place.dir).contains(&true);
+    let was_broken = missing(&machine.place.dir).contains(&true) || !has_watcher(&machine.place.dir);
     warn(socket::ensure(context, machine));
     if hypervisor_pid(machine).is_none() {
         return false;

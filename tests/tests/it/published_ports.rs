@@ -105,14 +105,36 @@ fn what_containers_publish_is_open_here_while_they_run() -> Result<()> {
     docker(&["run", "-d", "--restart", "always", "-p", &format!("{plain}:80"), "app", "sh", "-c", SERVE])?;
     here.rmachine(&["restart", "web"])?;
     eventually("a container that starts with the machine is served", SOON, || says_hello(plain))?;
+    for killed in [&["watch-machine"][..], &["watch-machine", "port-companion"]] {
+        start_repairs(&here, killed)?;
+        eventually("the page is served after the repair", SOON, || says_hello(plain))?;
+    }
     here.rmachine(&["rm", "-f", "web"])?;
     ensure!(!is_open(plain));
     eventually("no companion is left", SOON, || companions(&here).is_empty())
 }
 
+/// Kills background processes that nothing else replaces.
+fn start_repairs(here: &Workstation, killed: &[&str]) -> Result<()> {
+    let is_reported =
+        || here.try_rmachine(&["status", "web"]).is_ok_and(|it| it.stderr.contains("no process"));
+    ensure!(!is_reported());
+    for pid in killed.iter().flat_map(|command| background(here, command)) {
+        ran(std::process::Command::new("kill").args(["-9", &pid.to_string()]))?;
+    }
+    eventually("status reports the dead processes", SOON, is_reported)?;
+    here.rmachine(&["start", "web"])?;
+    ensure!(!is_reported(), "`start` has not replaced {killed:?}");
+    Ok(())
+}
+
 fn companions(here: &Workstation) -> Vec<i32> {
+    background(here, "port-companion")
+}
+
+fn background(here: &Workstation, command: &str) -> Vec<i32> {
     let store = processes_naming(&here.store().to_string_lossy());
-    let all = processes_naming("port-companion");
+    let all = processes_naming(command);
     all.into_iter().filter(|pid| store.contains(pid)).collect()
 }
 
