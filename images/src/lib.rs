@@ -34,7 +34,9 @@ mod tree;
 mod zones;
 
 pub use facts::Facts;
-pub use package::{PackageError, check_archive, expire_lists, foreign_package, source_package, uses_apt};
+pub use package::{
+    PackageError, check_archive, debian13_program, expire_lists, foreign_package, source_package, uses_apt,
+};
 pub use rebuild::{Rebuild, RebuildError};
 pub use release::{BuildError, Options, Release, build, build_with, fetch, signing_key};
 pub use series::Series;

@@ -15,7 +15,7 @@ use hostos_api::manifest::{BIOS_LOADER_FILE, EFI_LOADER_FILE, SHIM_FILE};
 
 use crate::notices::debian::Control;
 use crate::notices::{Notices, Part};
-use crate::package::{Lists, PackageError, Unpacked, candidate, of_suite, unpacked};
+use crate::package::{Lists, PackageError, Unpacked, debian13_program, of_suite};
 use crate::{BuildError, Progress, bios_core};
 
 /// The Debian release that supplies the boot loader, whatever the kernel's series. Secure Boot's revocations have
@@ -47,8 +47,9 @@ pub(crate) fn fetch(arch: Arch, cache: &Path, progress: Progress<'_>) -> Result<
     let newest = |name: &str| Unpacked::newest(name, &packages, progress);
     let mut bios = None;
     if arch == Arch::Amd64 {
-        let native = of_suite(SUITE, Arch::NATIVE.name(), Lists::MayBeOld, cache)?;
-        bios = Some((newest("grub-pc-bin")?, grub_mkimage(&native, progress)?));
+        let (mkimage, _) =
+            debian13_program("grub-common", "usr/bin/grub-mkimage", &LIBRARIES, cache, progress)?;
+        bios = Some((newest("grub-pc-bin")?, mkimage));
     }
     Ok(Packages {
         shim: newest("shim-signed")?,
@@ -117,24 +118,6 @@ pub(crate) fn take(
     let compress =
         |(name, bytes): (&str, Vec<u8>)| Ok((name.to_owned(), zstd::bulk::compress(&bytes, level)?));
     files.into_iter().map(compress).collect::<io::Result<_>>().map_err(BuildError::Compress)
-}
-
-/// Returns a command that runs Debian's `grub-mkimage` with Debian's dynamic linker and libraries, so that it works on
-/// any Linux.
-fn grub_mkimage(cache: &Path, progress: Progress<'_>) -> Result<Command, PackageError> {
-    let files = |name| unpacked(&candidate(name, cache)?, cache, progress);
-    let directory = format!("usr/lib/{}-linux-gnu", Arch::NATIVE.uname());
-    let libc = files("libc6")?.join(&directory);
-    let linker = if Arch::NATIVE == Arch::Amd64 { "ld-linux-x86-64.so.2" } else { "ld-linux-aarch64.so.1" };
-    let mut search = libc.clone().into_os_string();
-    for name in LIBRARIES {
-        search.push(":");
-        search.push(files(name)?.join(&directory));
-    }
-    let mut command = Command::new(libc.join(linker));
-    command.arg("--library-path").arg(search);
-    command.arg(files("grub-common")?.join("usr/bin/grub-mkimage"));
-    Ok(command)
 }
 
 fn read(path: &Path) -> Result<Vec<u8>, BuildError> {

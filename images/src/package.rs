@@ -7,6 +7,7 @@
 mod apt;
 mod deb;
 mod mirror;
+mod program;
 mod recent;
 mod signed;
 mod source;
@@ -18,6 +19,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 
 use mirror::Mirrors;
+pub use program::debian13_program;
 pub use recent::expire_lists;
 pub use source::source_package;
 
