@@ -1,4 +1,5 @@
-//! Implements `cargo xtask docs`, which generates the manual's list of crates and the pages that `manual-pages` writes.
+//! Implements `cargo xtask docs`, which generates the manual's list of crates, the pages that `manual-pages` writes, and
+//! the manual's site.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -8,8 +9,8 @@ use std::process::Command;
 use anyhow::{Context, Result, ensure};
 use hostos_api::Arch;
 
-use crate::cargo;
 use crate::workspace::Workspace;
+use crate::{cargo, site};
 
 /// The name of the package and program that generate the manual's pages.
 pub(crate) const MANUAL_PAGES: &str = "manual-pages";
@@ -27,7 +28,12 @@ pub(crate) fn run(args: &Args) -> Result<()> {
     // With the whole workspace and its examples cargo chooses the same features as for `test --fast`.
     let mut build = cargo::cargo(["build", "--quiet", "--workspace", "--bin", MANUAL_PAGES, "--examples"]);
     cargo::run(cargo::checked(&mut build))?;
-    write(&cargo::target_dir().join("debug"), args.check)
+    write(&cargo::target_dir().join("debug"), args.check)?;
+    if !args.check {
+        site::build(&site::default_dir())?;
+        eprintln!("    the manual's site begins at {}", site::default_dir().join("index.html").display());
+    }
+    Ok(())
 }
 
 /// Writes all pages with the generator in the directory `programs`. With `check`, it only compares the result with the

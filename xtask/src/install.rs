@@ -1,5 +1,5 @@
-//! `cargo xtask install`: builds `rmachine`, its images and the daemons for other hosts, and copies them below a prefix, laid
-//! out as in the release's archive. The checkout is not needed afterwards.
+//! `cargo xtask install`: builds `rmachine`, its images, its manual and the daemons for other hosts, and copies them below a
+//! prefix, laid out as in the release's archive. The checkout is not needed afterwards.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -12,7 +12,7 @@ use tempfile::TempDir;
 
 use crate::prerequisites::{self, Need};
 use crate::progress::Progress;
-use crate::{cargo, image, release};
+use crate::{cargo, image, release, site};
 
 /// The programs to install, each with its directory below the prefix.
 const PROGRAMS: [(&str, &str); 3] =
@@ -22,7 +22,7 @@ const IMAGES: &str = "lib/rmachine/image";
 /// Flags of `install`.
 #[derive(clap::Args)]
 pub(crate) struct Args {
-    /// Directory to install `bin/rmachine` and `lib/rmachine` in [default: ~/.local]
+    /// Directory to install `bin/rmachine`, `lib/rmachine` and the manual in [default: ~/.local]
     #[arg(long, value_name = "DIR")]
     prefix: Option<PathBuf>,
     /// Skip the image for physical hardware, and do not download its drivers
@@ -41,13 +41,14 @@ pub(crate) fn run(args: &Args) -> Result<()> {
         }
         prerequisites::check(&[Need::Qemu])
     })?;
+    progress.stage("manual", || site::build(&site::default_dir()))?;
     let mut built = vec![(Flavor::Vm, image::build(&image::Args::default(), &mut progress)?.dir)];
     if !args.no_metal {
         built
             .push((Flavor::Metal, image::build(&image::Args::metal(Arch::NATIVE, None), &mut progress)?.dir));
     }
-    progress
-        .stage("install", || copy(&image::programs_dir(Arch::NATIVE, Profile::Release), &built, &prefix))?;
+    let programs = image::programs_dir(Arch::NATIVE, Profile::Release);
+    progress.stage("install", || copy(&programs, &built, &site::default_dir(), &prefix))?;
     progress.print_table();
 
     let program = prefix.join("bin/rmachine");
@@ -64,11 +65,15 @@ pub(crate) fn run(args: &Args) -> Result<()> {
 
 /// Installs the files by first copying them all under temporary names, and then renaming them. This way a full disk
 /// leaves the earlier installation intact, and running programs can be replaced.
-fn copy(programs: &Path, built: &[(Flavor, PathBuf)], prefix: &Path) -> Result<()> {
+fn copy(programs: &Path, built: &[(Flavor, PathBuf)], manual: &Path, prefix: &Path) -> Result<()> {
     let images = staging_in(&prefix.join(IMAGES))?;
     for (flavor, image) in built {
         release::copy_all(image, &images.path().join(flavor.name()))?;
     }
+    let installed_manual = prefix.join(site::INSTALLED);
+    let documents = staging_in(installed_manual.parent().context("the manual is below the prefix")?)?;
+    let new_manual = documents.path().join("new");
+    release::copy_all(manual, &new_manual)?;
     let mut staged = Vec::new();
     for (name, dir) in PROGRAMS {
         let staging = staging_in(&prefix.join(dir))?;
@@ -78,15 +83,21 @@ fn copy(programs: &Path, built: &[(Flavor, PathBuf)], prefix: &Path) -> Result<(
     // An earlier image is removed even if no new image replaces it, since it does not match the new program.
     for flavor in [Flavor::Vm, Flavor::Metal] {
         let installed = prefix.join(IMAGES).join(Arch::NATIVE.release_directory(flavor));
-        let new = images.path().join(flavor.name());
-        if installed.exists() {
-            rename(&installed, &new.with_extension("old"))?;
-        }
-        if new.exists() {
-            rename(&new, &installed)?;
-        }
+        replace_dir(&installed, &images.path().join(flavor.name()))?;
     }
+    replace_dir(&installed_manual, &new_manual)?;
     staged.iter().try_for_each(|(staging, path)| rename(&staging.path().join("new"), path))
+}
+
+/// Moves the directory `installed` next to `new`, and puts `new` in its place. Either may be missing.
+fn replace_dir(installed: &Path, new: &Path) -> Result<()> {
+    if installed.exists() {
+        rename(installed, &new.with_extension("old"))?;
+    }
+    if new.exists() {
+        rename(new, installed)?;
+    }
+    Ok(())
 }
 
 fn staging_in(dir: &Path) -> Result<TempDir> {
@@ -113,7 +124,7 @@ mod tests {
                 fs::write(built.path().join(name), version).unwrap();
             }
             let images: Vec<_> = flavors.iter().map(|flavor| (*flavor, image.path().to_owned())).collect();
-            copy(built.path(), &images, prefix.path())
+            copy(built.path(), &images, image.path(), prefix.path())
         };
         install("1", &PROGRAMS, &[Flavor::Vm, Flavor::Metal]).unwrap();
         assert!(
@@ -131,6 +142,7 @@ mod tests {
             fs::read_dir(prefix.path().join(dir)).unwrap().map(|entry| entry.unwrap().file_name()).collect()
         };
         assert_eq!(names("bin"), ["rmachine"]);
+        assert_eq!(names(site::INSTALLED), ["2"]);
         assert_eq!(names(IMAGES).len(), 1);
         assert_eq!(names(&format!("{IMAGES}/{}", Arch::NATIVE.release_directory(Flavor::Vm))), ["2"]);
     }

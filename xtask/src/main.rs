@@ -15,6 +15,7 @@ mod image;
 mod install;
 mod kube_suites;
 mod kubernetes;
+mod markdown;
 mod new_kernel;
 mod newest_toolchain;
 mod prerequisites;
@@ -27,6 +28,7 @@ mod qemus;
 mod quick;
 mod release;
 mod setup;
+mod site;
 mod startup_order;
 mod tidy;
 mod toolchain;
@@ -72,7 +74,7 @@ enum Task {
     Bench(bench::Args),
     /// Fuzz the parsers
     Fuzz(fuzz::Args),
-    /// Write help pages, man pages, shell completions and the list of crates
+    /// Write the manual's site, help and man pages, completions and the list of crates
     Docs(docs::Args),
     /// Record which functions run at boot, so that the linker places them together
     StartupOrder,

@@ -25,7 +25,7 @@ use images::programs::Profile;
 use self::sources::Sources;
 use crate::prerequisites::{self, Need};
 use crate::progress::Progress;
-use crate::{cargo, docs, image};
+use crate::{cargo, docs, image, site};
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 const FLAT: &str = concat!(env!("CARGO_PKG_VERSION"), "-flat");
@@ -194,7 +194,7 @@ fn image_dir(arch: Arch, flavor: Flavor) -> PathBuf {
 }
 
 /// Replaces `dir` with an empty directory.
-fn replace(dir: &Path) -> Result<()> {
+pub(crate) fn replace(dir: &Path) -> Result<()> {
     if dir.exists() {
         fs::remove_dir_all(dir).with_context(|| format!("could not remove {}", dir.display()))?;
     }
@@ -224,6 +224,7 @@ fn rmachine(parts: &Parts) -> Result<PathBuf> {
     let image = root.join("usr/lib/rmachine/image").join(parts.arch.release_directory(Flavor::Vm));
     copy_all(&parts.image, &image)?;
     manual(parts, &root, "rmachine")?;
+    site::build(&root.join("usr").join(site::INSTALLED))?;
     Ok(root)
 }
 

@@ -1,6 +1,7 @@
 //! Checks that the manual's relative links, and the pages that programs mention, lead to existing files and headings.
 
 use super::Files;
+use crate::markdown;
 
 /// The architecture overview and its size limit, which keeps it readable. Design reasons belong in module comments.
 const MAP: (&str, usize) = ("ARCHITECTURE.md", 12_000);
@@ -26,35 +27,9 @@ pub(super) fn check(files: &Files, exists: &dyn Fn(&str) -> bool) -> Vec<String>
     findings
 }
 
-/// The lines outside of code blocks.
-fn prose(page: &str) -> impl Iterator<Item = &str> {
-    let mut in_block = false;
-    page.lines().filter(move |line| {
-        in_block ^= line.trim_start().starts_with("```");
-        !in_block
-    })
-}
-
 /// Returns the targets of a page's relative links, as paths relative to the root of the checkout.
 fn links(path: &str, page: &str) -> Vec<String> {
-    let outside_of_code = prose(page).flat_map(|line| line.split('`').step_by(2));
-    let targets =
-        outside_of_code.flat_map(|text| text.split("](").skip(1)).filter_map(|rest| rest.split(')').next());
-    targets.filter(|target| !target.contains(':')).map(|target| resolve(path, target)).collect()
-}
-
-fn resolve(page: &str, target: &str) -> String {
-    if target.starts_with('#') {
-        return format!("{page}{target}");
-    }
-    let mut parts: Vec<&str> = page.split('/').collect();
-    parts.pop();
-    for part in target.split('/').filter(|part| *part != ".") {
-        if part != ".." || parts.pop().is_none() {
-            parts.push(part);
-        }
-    }
-    parts.join("/")
+    markdown::links(page).iter().map(|link| markdown::resolve(path, link.target)).collect()
 }
 
 /// Each `docs/PAGE.md` or `docs/PAGE.md#ANCHOR` in source code.
@@ -66,7 +41,7 @@ fn pages_named(text: &str) -> Vec<String> {
 
 /// Returns a page's anchors, as GitHub derives them from headings.
 fn anchors(page: &str) -> impl Iterator<Item = String> {
-    prose(page).filter(|line| line.starts_with('#')).map(|line| {
+    markdown::prose(page).filter(|(_, line)| line.starts_with('#')).map(|(_, line)| {
         let title = line.trim_start_matches('#').trim().to_lowercase().replace(' ', "-");
         title.chars().filter(|c| c.is_alphanumeric() || "-_".contains(*c)).collect()
     })
