@@ -1,6 +1,7 @@
 //! Simulates a user's actions in a browser tab, and inspects what the tab shows.
 
 use std::path::Path;
+use std::time::{Duration, Instant};
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use serde_json::{Value, json};
@@ -31,6 +32,21 @@ impl Tab<'_> {
             panic!("{script:.200}: {}", details["exception"]["description"].as_str().unwrap_or_default());
         }
         result["result"]["value"].take()
+    }
+
+    /// Waits until the tab has loaded a page whose path ends with `page`.
+    #[track_caller]
+    pub fn waits_for_page(&self, page: &str) {
+        let expression =
+            format!("location.pathname.endsWith({page:?}) && document.readyState === 'complete'");
+        let deadline = Instant::now() + Duration::from_secs(90);
+        // A script fails if its page is replaced while it runs.
+        let evaluate =
+            || self.browser.send(&self.session, "Runtime.evaluate", json!({"expression": expression}));
+        while evaluate()["result"]["result"]["value"] != true {
+            assert!(Instant::now() < deadline, "{page} was not loaded");
+            std::thread::sleep(Duration::from_millis(20));
+        }
     }
 
     /// Waits for an element whose text matches a regular expression, and returns the text.
@@ -125,13 +141,19 @@ impl Tab<'_> {
     /// Takes a picture of the view, and audits it.
     #[track_caller]
     pub fn screenshot(&self, name: &str) {
+        self.picture(&format!("dashboard-{name}"));
+        self.audit();
+    }
+
+    /// Takes a picture of the view, which is kept if `SCREENSHOTS` names a directory.
+    #[track_caller]
+    pub fn picture(&self, name: &str) {
         self.eval("settled()");
         let shot = self.call("Page.captureScreenshot", json!({}));
         let png = BASE64_STANDARD.decode(shot["data"].as_str().expect("a picture")).expect("it is base64");
         if let Some(directory) = std::env::var_os("SCREENSHOTS") {
-            std::fs::write(Path::new(&directory).join(format!("dashboard-{name}.png")), png)
+            std::fs::write(Path::new(&directory).join(format!("{name}.png")), png)
                 .expect("SCREENSHOTS exists");
         }
-        self.audit();
     }
 }

@@ -12,7 +12,7 @@ use crate::bench::Debian;
 use crate::progress::Progress;
 use crate::{
     arm64, current_docker, image, kube_suites, new_kernel, newest_toolchain, previous_release, python, qemus,
-    release, setup,
+    release, setup, site,
 };
 
 /// A prerequisite of some tests. `long-tests.toml` has these names in lower case, with hyphens. The needs of one test
@@ -25,6 +25,7 @@ pub(super) enum Need {
     Critest,
     CurrentDockerd,
     CurrentEtcd,
+    ManualSite,
     NewerKubernetes,
     NewestQemu,
     Npm,
@@ -85,6 +86,7 @@ impl Preparations {
             }
             Need::CurrentDockerd => current_docker::dockerd().map(drop),
             Need::CurrentEtcd => kube_suites::install_current_etcd(),
+            Need::ManualSite => site::build(&site::default_dir()),
             Need::NewerKubernetes => {
                 // No distribution packages these programs either.
                 let is_named = std::env::var_os("NEWER_KUBERNETES").is_some();

@@ -10,7 +10,7 @@ use serde::Deserialize;
 
 use super::catalog::Test;
 use super::results::Record;
-use crate::{arm64, cargo, image, previous_release, release, setup};
+use crate::{arm64, cargo, image, previous_release, release, setup, site};
 
 /// A set of test programs.
 pub(super) enum Suite {
@@ -154,6 +154,7 @@ impl Suite {
             Self::Arm64Units => arm64::nextest(verb)?,
         };
         command.arg("--run-ignored=all").env("PATH", setup::path_with_references());
+        command.env("MANUAL_SITE", site::default_dir());
         Ok(command)
     }
 }
