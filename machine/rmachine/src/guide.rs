@@ -20,7 +20,7 @@ pub(crate) const EVERYDAY: Groups = &[
     ("Start here", &["create", "use", "ls", "env", "port", "scp", "ssh", "rm"]),
     ("Machines", &["start", "stop", "restart", "set", "mount", "snapshot", "upgrade", "image"]),
     ("Clusters", &["deploy", "apply", "cluster", "volume", "kubeconfig", "fleetctl", "kvctl"]),
-    ("When something is wrong", &["status", "logs", "doctor", "dashboard", "console"]),
+    ("When something is wrong", &["status", "logs", "doctor", "dashboard", "console", "manual"]),
 ];
 
 /// The headings of `help --all`.
@@ -78,7 +78,10 @@ pub(crate) const GROUPS: Groups = &[
             "swarm",
         ],
     ),
-    ("More", &["active", "completion", "config", "image", "provision", "regenerate-certs", "version"]),
+    (
+        "More",
+        &["active", "completion", "config", "image", "manual", "provision", "regenerate-certs", "version"],
+    ),
 ];
 
 /// Our commands, and what other programs call them.
@@ -122,6 +125,7 @@ pub(crate) const SYNONYMS: &[(&str, &[&str])] = &[
     ("kvctl put --secret", &["secret", "secrets"]),
     ("fleetctl why", &["why"]),
     ("regenerate-certs", &["certs", "renew", "renew-certs"]),
+    ("manual", &["docs", "doc", "man"]),
     ("version", &["about"]),
 ];
 

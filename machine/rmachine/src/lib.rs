@@ -8,6 +8,7 @@
 extern crate quiet_stdout;
 
 mod aftermath;
+mod browser;
 mod cli;
 mod cluster_flag;
 mod colour;
@@ -94,7 +95,7 @@ pub fn run(mut args: Vec<OsString>) -> ExitCode {
     }
     match commands::dispatch(cli, &names) {
         Ok(code) => code,
-        Err(failure) => failure.print(),
+        Err(failure) => commands::manual::with_commands(failure).print(),
     }
 }
 

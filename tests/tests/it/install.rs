@@ -65,6 +65,8 @@ impl Debian {
 fn packages_and_archive_make_machines_on_a_clean_debian() -> Result<()> {
     let debian = Debian::new("qemu-system-x86")?;
     debian.sh(0, "dpkg --install /srv/*/rmachine_*.deb /srv/*/rmachine-daemons_*.deb")?;
+    let page = debian.sh(USER, "rmachine manual commands/rmachine-create")?;
+    ensure!(page.starts_with("# rmachine create\n"), "{page}");
     creates_a_machine(&debian, "", "w1")?;
     debian.sh(0, "dpkg --remove rmachine rmachine-daemons && ! command -v rmachine")?;
     let record = debian.path().join("home/user/.rmachine/machines/w1/config.json");

@@ -5,8 +5,7 @@ mod probe;
 mod workstation;
 
 use std::io::IsTerminal as _;
-use std::os::unix::process::CommandExt as _;
-use std::process::{Command, ExitCode, Stdio};
+use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -59,7 +58,7 @@ pub(crate) fn run(context: &Context, args: &Dashboard) -> Result<ExitCode, Failu
     let mode = if args.write { "Changes are allowed" } else { "Read-only without --write" };
     eprintln!("The link works once. {mode}. Ctrl-C ends the dashboard.");
     if !args.no_browser {
-        open_browser(&link);
+        crate::browser::open(&link);
     }
     std::thread::scope(|scope| {
         scope.spawn(|| inventory.follow(&changes));
@@ -83,26 +82,5 @@ async fn serve(server: Loopback) {
     tokio::select! {
         () = server.serve(Duration::from_mins(IDLE_MINUTES)) => eprintln!("No page was open for {IDLE_MINUTES} minutes."),
         () = print_links => {}
-    }
-}
-
-/// Opens a link in the browser, if there is a display. Without a display, `xdg-open` would start a text browser in this
-/// terminal.
-fn open_browser(link: &str) {
-    let variable = |name| std::env::var_os(name).filter(|value| !value.is_empty());
-    let desktop = variable("DISPLAY").or_else(|| variable("WAYLAND_DISPLAY")).map(|_| "xdg-open".into());
-    let started = variable("BROWSER").into_iter().chain(desktop).find_map(|program| {
-        // The browser gets its own process group, so that Ctrl-C does not close it.
-        Command::new(program)
-            .arg(link)
-            .process_group(0)
-            .stdin(Stdio::null())
-            .stdout(Stdio::null())
-            .stderr(Stdio::null())
-            .spawn()
-            .ok()
-    });
-    if let Some(mut browser) = started {
-        std::thread::spawn(move || browser.wait());
     }
 }

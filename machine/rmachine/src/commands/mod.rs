@@ -28,6 +28,7 @@ pub(crate) mod inspect;
 pub(crate) mod kubeconfig;
 pub(crate) mod logs;
 pub(crate) mod ls;
+pub(crate) mod manual;
 mod migrate;
 pub(crate) mod monitoring;
 pub(crate) mod mount;
@@ -162,6 +163,8 @@ commands! {
     Logs(logs::Logs) => logs::run,
     /// List machines
     Ls(ls::Ls) => ls::run,
+    /// Open the manual in a browser, or print one of its pages
+    Manual(manual::Manual) => manual::run,
     /// Forward local ports to machines that joined a cluster on their own
     #[command(hide = true)]
     MemberRelay(background::Relay) => |context, _| {

@@ -253,6 +253,12 @@ pub(crate) const EXAMPLES: &[(&str, &str)] = &[
          rmachine ls --format '{{.Name}}: {{.URL}}'",
     ),
     (
+        "manual",
+        "rmachine manual
+         rmachine manual guides/volumes
+         rmachine manual --print reference/engine | less",
+    ),
+    (
         "migrate",
         "rmachine migrate --from default dev    # all of this workstation's Docker
          rmachine migrate --from colima --volume shop_db dev",

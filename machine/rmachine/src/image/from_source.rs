@@ -20,7 +20,7 @@ use machine_store::Image;
 use crate::version;
 
 /// Where cargo compiled this program from; see `build.rs`.
-const OWN_SOURCE: Option<&str> = option_env!("RMACHINE_SOURCE");
+pub(crate) const OWN_SOURCE: Option<&str> = option_env!("RMACHINE_SOURCE");
 /// How long to wait for another rmachine's build to end.
 const LOCK_LIMIT: Duration = Duration::from_hours(4);
 const COST: &str = "about half an hour on two cores, and 5 GB of disk";

@@ -7,6 +7,7 @@ mod drivers;
 mod engine;
 mod golden;
 mod habits;
+mod manual;
 mod planner;
 mod releases;
 mod server;

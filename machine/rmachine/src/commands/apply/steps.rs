@@ -44,10 +44,11 @@ pub(super) fn perform(
             left.settle(run.context)
         });
         if let Err(failure) = performed {
-            failure.print();
+            let code = if failure.code == Failure::INTERRUPTED { failure.code } else { 1 };
+            crate::commands::manual::with_commands(failure).print();
             return Err(Failure::new(format!("could not {step}"))
                 .hint("the steps before it are done, and the same command continues")
-                .code(if failure.code == Failure::INTERRUPTED { failure.code } else { 1 }));
+                .code(code));
         }
         let adds_machines = |step: &Step| matches!(step, Step::Create { .. } | Step::Label { .. });
         if !plan.is_partial && adds_machines(step) && !plan.steps.get(index + 1).is_some_and(adds_machines) {
