@@ -31,7 +31,7 @@ const QEMU: &str = r#"exec ~/qemu -nodefaults -no-user-config -no-reboot -displa
     -accel tcg,thread=multi -cpu max,erms=off,fsrm=off -smp $QEMU_CPU_COUNT -m $QEMU_MEMORY \
     -object memory-backend-memfd,id=ram,size=${QEMU_MEMORY}M,share=on \
     -kernel inputs/debian/boot/vmlinuz-* -initrd inputs/debian/boot/initrd.img-* \
-    -append "root=/dev/vda rw console=ttyS0 no_timer_check quiet panic=-1 \
+    -append "root=/dev/vda rw console=ttyS0 no_timer_check quiet panic=-1 systemd.default_device_timeout_sec=600 \
         systemd.mount-extra=\"share:$HOME/share:virtiofs\"" \
     -drive if=none,id=root,file=disk.qcow2,format=qcow2 -device virtio-blk-pci,drive=root \
     -netdev user,id=net,restrict=on,hostfwd=tcp:127.0.0.1:$ENGINE_PORT-:2375,hostfwd=tcp:127.0.0.1:$PORT-:$PORT \
