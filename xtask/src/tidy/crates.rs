@@ -39,6 +39,7 @@ pub(crate) const PURE: &[&str] = &[
     "machine-core",
     "machine-types",
     "metrics-api",
+    "replication-core",
     "rollout-core",
     "shell-core",
     "sleep-core",
