@@ -1,4 +1,4 @@
-//! Takes `e2fsck` out of Debian's package. It is the only program in the root that is not ours.
+//! Takes `e2fsck` out of Debian's package. It repairs the state disk.
 
 use std::path::Path;
 use std::{fs, io};

@@ -8,6 +8,7 @@
 mod bios_core;
 mod blocks;
 mod cpio;
+mod drbd;
 mod e2fsck;
 mod facts;
 mod firmware;

@@ -24,7 +24,7 @@ use crate::rootfs::{self, Identity, RootError};
 use crate::sign::{self, SignError};
 use crate::squashfs::Packing;
 use crate::tree::{Node, Tree};
-use crate::{Progress, Series, e2fsck, initramfs, loader, revocations, series, squashfs};
+use crate::{Progress, Series, drbd, e2fsck, initramfs, loader, revocations, series, squashfs};
 
 /// Returns the kernel arguments for every boot. They send messages to the screen and the serial port, and prevent a
 /// hang after a panic. On x86 they skip the timer check, which sometimes fails under emulation. On Arm they cover both
@@ -188,6 +188,7 @@ pub fn fetch(
     kernel::fetch(flavor, arch, series, cache, progress)?;
     loader::fetch(arch, cache, progress)?;
     e2fsck::fetch(arch, cache, progress)?;
+    drbd::fetch(arch, cache, progress)?;
     Ok(())
 }
 
@@ -249,7 +250,9 @@ fn gather_and_assemble(
     let loader = loader::take(packages, arch, packing.profile.zstd_level(), progress)?;
     let packages = e2fsck::fetch(arch, &options.cache, progress).map_err(KernelError::from)?;
     let e2fsck = e2fsck::take(&packages, &mut notices).map_err(incomplete)?;
-    assemble(options, arch, FromDebian { kernel, loader, e2fsck }, notices, packing, progress)
+    let packages = drbd::fetch(arch, &options.cache, progress).map_err(KernelError::from)?;
+    let drbd = drbd::take(&packages, arch, &mut notices).map_err(incomplete)?;
+    assemble(options, arch, FromDebian { kernel, loader, e2fsck, drbd }, notices, packing, progress)
 }
 
 /// What a release takes from Debian's packages.
@@ -257,6 +260,7 @@ struct FromDebian {
     kernel: Kernel,
     loader: Vec<(String, Vec<u8>)>,
     e2fsck: Vec<u8>,
+    drbd: Vec<(String, Vec<u8>)>,
 }
 
 fn notices_of_workspace(workspace: &Path, arch: Arch) -> io::Result<Notices> {
@@ -269,7 +273,7 @@ fn notices_of_workspace(workspace: &Path, arch: Arch) -> io::Result<Notices> {
 fn assemble(
     options: &Options,
     arch: Arch,
-    FromDebian { kernel, loader, e2fsck }: FromDebian,
+    FromDebian { kernel, loader, e2fsck, drbd }: FromDebian,
     mut notices: Notices,
     packing: &Packing,
     progress: Progress<'_>,
@@ -279,6 +283,9 @@ fn assemble(
     let identity = Identity { version: &version, arch, date: options.date };
     let mut root = rootfs::assemble(&options.recipes.join("rootfs"), &kernel, &options.programs, &identity)?;
     root.file(e2fsck::IN_ROOT, 0o755, e2fsck);
+    for (path, bytes) in drbd {
+        root.file(&path, 0o755, bytes);
+    }
     for (name, bytes) in &loader {
         if let Some(path) = loader::copy_in_root(name) {
             root.file(&path, 0o644, bytes.clone());
@@ -559,7 +566,7 @@ pub(crate) mod tests {
         assemble(
             options,
             Arch::NATIVE,
-            FromDebian { kernel, loader, e2fsck: b"checker".to_vec() },
+            FromDebian { kernel, loader, e2fsck: b"checker".to_vec(), drbd: Vec::new() },
             notices,
             &Packing::default(),
             &|_| {},
