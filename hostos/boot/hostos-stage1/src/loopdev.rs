@@ -13,6 +13,7 @@ const LOOP_CLR_FD: libc::Ioctl = 0x4C01;
 const LO_FLAGS_READ_ONLY: u32 = 1;
 const LO_FLAGS_AUTOCLEAR: u32 = 4;
 const LO_FLAGS_PARTSCAN: u32 = 8;
+const LO_FLAGS_DIRECT_IO: u32 = 16;
 /// How often to try, if other processes keep taking the free device first.
 const ATTEMPTS: usize = 64;
 
@@ -78,6 +79,13 @@ pub fn attach(file: &Path, is_read_only: bool, has_partitions: bool) -> io::Resu
     let flags =
         (u32::from(is_read_only) * LO_FLAGS_READ_ONLY) | (u32::from(has_partitions) * LO_FLAGS_PARTSCAN);
     Ok(configure_free(&config_for(&backing, flags))?.path)
+}
+
+/// Binds `file` to the next free loop device until [`detach`] is called. Writes bypass the page cache, so each one
+/// reports the disk's error itself.
+pub fn attach_direct(file: &Path) -> io::Result<PathBuf> {
+    let backing = OpenOptions::new().read(true).write(true).open(file)?;
+    Ok(configure_free(&config_for(&backing, LO_FLAGS_DIRECT_IO))?.path)
 }
 
 /// Releases a loop device's file. If the device is in use, the kernel does so once the device is closed.

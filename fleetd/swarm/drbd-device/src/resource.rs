@@ -1,0 +1,148 @@
+//! The operations on one DRBD resource, which has one device.
+
+use std::fs;
+use std::net::Ipv6Addr;
+use std::path::{Path, PathBuf};
+
+use replication_core::{Device, Disk};
+
+use crate::tools::{load_module, run};
+use crate::{Error, RUN_DIRECTORY, backing, failed_to, state};
+
+const FIRST_PORT: u16 = 7800;
+/// The exit code of `drbdsetup` for a resource or device that does not exist.
+const UNKNOWN: i32 = 10;
+/// With this fencing policy, a primary that loses its peer suspends all writes. The rest tunes a resynchronisation to
+/// use an idle link fully, and to yield to the volume's users.
+const DISK_OPTIONS: &str = "--fencing=resource-and-stonith --on-io-error=detach --c-fill-target=2M --c-min-rate=4M \
+                            --c-max-rate=1G --resync-rate=32M";
+/// A silent peer is given up after six seconds at most: an interval of three seconds, and a timeout of 30 tenths.
+const NET_OPTIONS: &str = "--protocol=C --ping-int=3 --ping-timeout=30 --connect-int=2 --max-buffers=4096";
+
+/// One machine's side of a replicated volume.
+#[derive(Clone, Debug)]
+pub struct Resource {
+    name: String,
+    minor: u16,
+}
+
+/// A link-local address, and the interface that it is valid on.
+pub type Address<'a> = (Ipv6Addr, &'a str);
+
+impl Resource {
+    /// Names a resource. `name` must consist of letters and digits.
+    pub fn new(name: &str, minor: u16) -> Self {
+        Self { name: name.to_owned(), minor }
+    }
+
+    /// The block device, which can be opened only while it is the primary.
+    pub fn device(&self) -> PathBuf {
+        PathBuf::from(format!("/dev/drbd{}", self.minor))
+    }
+
+    /// The resource's directory below [`RUN_DIRECTORY`].
+    pub fn run_directory(&self) -> PathBuf {
+        Path::new(RUN_DIRECTORY).join(&self.name)
+    }
+
+    /// Writes the metadata of an empty copy into a file from [`backing::allocate`].
+    pub async fn create_metadata(&self, file: &Path) -> Result<(), Error> {
+        let created = self.change_metadata(&bind(file)?, "create-md").await;
+        created.and(unbind(file))
+    }
+
+    /// Makes a file the disk of an unconnected secondary. The resource must be [down](Self::down).
+    pub async fn attach(&self, file: &Path) -> Result<(), Error> {
+        let Self { name, minor } = self;
+        let disk = bind(file)?;
+        // After a crash, this marks the blocks that were being written as out of sync.
+        self.change_metadata(&disk, "apply-al").await?;
+        run(&format!("drbdsetup new-resource {name}")).await?;
+        run(&format!("drbdsetup new-minor {name} {minor} 0")).await?;
+        run(&format!("drbdsetup attach {minor} {disk} {disk} internal {DISK_OPTIONS}")).await.map(drop)
+    }
+
+    /// Starts to connect. If both copies have changed since they parted, the one that `yields` loses its changes.
+    pub async fn connect(&self, own: Address<'_>, peer: Address<'_>, yields: bool) -> Result<(), Error> {
+        let discard = if yields { "--discard-my-data" } else { "" };
+        let ends = self.ends(own, peer);
+        run(&format!("drbdsetup connect {} {ends} {NET_OPTIONS} {discard}", self.name)).await.map(drop)
+    }
+
+    /// Drops the connection without the peer's consent, and stops reconnecting. A primary suspends its writes.
+    pub async fn disconnect(&self, own: Address<'_>, peer: Address<'_>) -> Result<(), Error> {
+        run(&format!("drbdsetup disconnect {} --force", self.ends(own, peer))).await.map(drop)
+    }
+
+    /// Makes the device writable. The caller vouches that the peer is fenced.
+    pub async fn promote(&self, is_forced: bool) -> Result<(), Error> {
+        let permit = self.permit();
+        fs::write(&permit, "").map_err(failed_to(format!("create {}", permit.display())))?;
+        let force = if is_forced { "--force" } else { "" };
+        let promoted = run(&format!("drbdsetup primary {} {force}", self.minor)).await;
+        self.withdraw_permit().and(promoted.map(drop))
+    }
+
+    /// Makes the handler fail again. Call it before connecting, because a process may have died in [`Self::promote`].
+    pub fn withdraw_permit(&self) -> Result<(), Error> {
+        match fs::remove_file(self.permit()) {
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(()),
+            removed => removed.map_err(failed_to("withdraw the fence-peer handler's permit")),
+        }
+    }
+
+    /// Completes the suspended writes on this copy alone. The caller vouches that the peer is fenced.
+    pub async fn resume(&self) -> Result<(), Error> {
+        run(&format!("drbdsetup resume-io {}", self.minor)).await.map(drop)
+    }
+
+    /// Makes the device a secondary. This fails while it is open.
+    pub async fn demote(&self) -> Result<(), Error> {
+        run(&format!("drbdsetup secondary {}", self.minor)).await.map(drop)
+    }
+
+    /// Removes the resource from the kernel, if it is there, and releases its file.
+    pub async fn down(&self, file: &Path) -> Result<(), Error> {
+        if self.state().await?.is_some() {
+            run(&format!("drbdsetup down {}", self.name)).await?;
+        }
+        unbind(file)
+    }
+
+    /// Returns the device's state, or `None` if the resource does not exist.
+    pub async fn state(&self) -> Result<Option<Device>, Error> {
+        load_module().await?;
+        let listing = run(&format!("drbdsetup events2 {} --now --statistics", self.name)).await?;
+        let Some(mut device) = state::parse(&listing) else { return Ok(None) };
+        if device.disk != Disk::Failed {
+            match run(&format!("drbdsetup get-gi {}", self.minor)).await {
+                Err(Error::Command { code: Some(UNKNOWN), .. }) => return Ok(None),
+                identifiers => state::add_generations(&mut device, &identifiers?),
+            }
+        }
+        Ok(Some(device))
+    }
+
+    async fn change_metadata(&self, disk: &str, command: &str) -> Result<(), Error> {
+        run(&format!("drbdmeta {} v08 {disk} internal {command} --force", self.minor)).await.map(drop)
+    }
+
+    fn permit(&self) -> PathBuf {
+        self.run_directory().join("fenced")
+    }
+
+    fn ends(&self, own: Address<'_>, peer: Address<'_>) -> String {
+        let port = FIRST_PORT + self.minor;
+        [own, peer].map(|(address, interface)| format!("ipv6:[{address}%{interface}]:{port}")).join(" ")
+    }
+}
+
+fn bind(file: &Path) -> Result<String, Error> {
+    let device =
+        backing::bind(file).map_err(failed_to(format!("bind {} to a loop device", file.display())))?;
+    Ok(device.display().to_string())
+}
+
+fn unbind(file: &Path) -> Result<(), Error> {
+    backing::unbind(file).map_err(failed_to(format!("release the loop device of {}", file.display())))
+}
