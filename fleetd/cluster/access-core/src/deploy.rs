@@ -12,8 +12,9 @@ use swarm_api::{
 };
 
 /// The default ports of the machine's own servers. Publishing one of them would divert that server's traffic.
-pub(crate) const MACHINE_PORTS: [u32; 17] =
-    [22, 68, 2376, 2377, 2379, 2380, 4789, 4790, 4792, 6443, 6444, 6445, 6446, 7655, 10250, 23761, 49153];
+pub(crate) const MACHINE_PORTS: [u32; 18] = [
+    22, 68, 2376, 2377, 2379, 2380, 4789, 4790, 4792, 4793, 6443, 6444, 6445, 6446, 7655, 10250, 23761, 49153,
+];
 /// The capabilities that every container has unless it drops them.
 const USUAL_CAPABILITIES: &str = "AUDIT_WRITE CHOWN DAC_OVERRIDE FOWNER FSETID KILL MKNOD NET_BIND_SERVICE NET_RAW SETFCAP SETGID SETPCAP SETUID SYS_CHROOT";
 /// The permitted log drivers. All other drivers connect to sockets or read files of the host.

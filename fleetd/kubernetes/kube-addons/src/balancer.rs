@@ -36,6 +36,7 @@ const RESERVED: &[(&str, u16, &str)] = &[
     ("UDP", 4789, "overlay networks"),
     ("UDP", 4790, "overlay networks"),
     ("UDP", 4792, "the pod network"),
+    ("UDP", 4793, "replicated volumes"),
     ("UDP", 23761, "the search for members"),
 ];
 const CONTROL_PLANE: &str = "node-role.kubernetes.io/control-plane";

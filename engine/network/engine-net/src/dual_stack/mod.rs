@@ -18,6 +18,7 @@
 //! ports.relay(protocol, ip, port, target)               proxies the traffic that the firewall cannot redirect
 //! Overlay::create(path, settings)?.update(&topology)    creates a network across machines, with its load balancer
 //! Underlay::ensure(path, port)?.set_peers(own, &peers)  sets up the WireGuard device that carries encrypted overlays
+//! storage_link::ensure(); set_peers(&peers)             sets up the WireGuard device that carries replicated volumes
 //! SenderFilter::install(&filter)                        restricts which hosts may send packets into overlays
 //! PrivateLink::guard(subnet)                            stops neighbouring hosts from routing into the subnet
 //! PodNetwork::open(dir, exec_root)?.attach(&pod, &ns)   connects a Kubernetes pod through a bridge or CNI plugins
@@ -48,6 +49,7 @@ mod ports;
 mod readiness;
 mod relay;
 mod route;
+pub mod storage_link;
 pub mod subnet;
 pub mod workstation;
 

@@ -192,8 +192,7 @@ fn change_message(target: Target, change: &Change, port: u16) -> Message {
     }
 }
 
-/// Builds the message that sets a peer's endpoint and allowed addresses, which are of the same family. Without
-/// `addresses`, it removes the peer.
+/// Builds the message that sets a peer's endpoint and allowed addresses. Without `addresses`, it removes the peer.
 fn peer_message(target: Target, key: &Key, addresses: Option<(SocketAddr, Subnet)>) -> Message {
     let (flags, purpose) = match addresses {
         None => (REMOVE_PEER, "remove a WireGuard peer".to_owned()),
@@ -223,7 +222,7 @@ fn describe_peer(peer: &mut Message, endpoint: SocketAddr, allowed: Subnet) {
     peer.nest(PEER_ALLOWED_IPS, |list| {
         list.nest(0, |entry| {
             entry
-                .attribute(ALLOWED_FAMILY, &family)
+                .attribute(ALLOWED_FAMILY, &u16::from(route::family(allowed.address())).to_ne_bytes())
                 .attribute(ALLOWED_ADDRESS, &route::bytes(allowed.address()));
             entry.attribute(ALLOWED_PREFIX, &[allowed.prefix()]);
         });
@@ -253,6 +252,16 @@ mod tests {
             Change::Set([30; 32], host(3)),
         ];
         assert_eq!(device.changes(&desired.into()), expected);
+    }
+
+    #[test]
+    fn the_allowed_address_has_a_family_of_its_own() {
+        let addresses = (SocketAddr::new(host(1), 4793), Subnet::new(std::net::Ipv6Addr::LOCALHOST, 128));
+        let mut message = peer_message(Target { family: 30, device: DEVICE }, &[1; 32], Some(addresses));
+        let body = &message.finish(1, true)[HEADER..];
+        let peer = find(find(&body[4..], DEVICE_PEERS).unwrap(), 0).unwrap();
+        let allowed = find(find(peer, PEER_ALLOWED_IPS).unwrap(), 0).unwrap();
+        assert_eq!(find(allowed, ALLOWED_FAMILY).unwrap(), (libc::AF_INET6 as u16).to_ne_bytes());
     }
 
     /// The kernel reports peers in the same format in which they are set, so the test parses a request as if it were a
