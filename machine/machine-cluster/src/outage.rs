@@ -76,7 +76,10 @@ impl Drains {
         let registered = kv.fleet("/machines")?;
         let listing =
             kv.call_volumes(Method::GET, "/volumes", &Value::Null, VOLUMES_TIMEOUT)?.unwrap_or_default();
-        let volumes: Vec<Volume> = serde_json::from_value(listing["volumes"].clone()).unwrap_or_default();
+        let mut volumes: Vec<Volume> = serde_json::from_value(listing["volumes"].clone()).unwrap_or_default();
+        // A replicated volume with two current copies is handed over.
+        let replicated = || listing["replicated"].as_array().into_iter().flatten();
+        volumes.retain(|volume| !replicated().any(|it| it["id"] == *volume.id && it["is_redundant"] == true));
         let has_others = record.members.keys().any(|name| !names.contains(name));
         let down_at_once = if absence == Absence::Brief { 1 } else { names.len() };
         let takes_all =

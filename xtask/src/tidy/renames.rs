@@ -20,6 +20,7 @@ const ALLOWED: &[&str] = &[
     "engine/engine-image/src/store/",
     "engine/engine-shim/src/log.rs",
     "fleetd/cluster/swarm-node/src/joining/delivery.rs",
+    "fleetd/swarm/replication-agent/src/files.rs",
     "fleetd/cluster/swarm-node/src/restore/pending.rs",
     "fleetd/kubernetes/kube-addons/src/volumes/directories.rs",
     "fleetd/swarm/swarm-agent/src/volumes/claims.rs",

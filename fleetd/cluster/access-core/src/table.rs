@@ -133,7 +133,7 @@ pub const ROWS: &[Row] = &[
          DELETE units/* machines/* drain/* autoscale/* addresses/* updates/lock/* updates/rejected/* access/users/*
                 /dashboard/api/key /dashboard/api/engine/**"),
     row(Api::Fleet, Admin, "move, restore and forget volumes",
-        "POST volumes/*/move volumes/*/restore
+        "POST volumes/*/move volumes/*/promote volumes/*/restore
          DELETE volumes/* volumes/*/transfer"),
     row(Api::Fleet, Admin, "begin, continue and cancel an upgrade or a removal; report on an upgrade for any machine",
         "POST updates/upgrade/continue

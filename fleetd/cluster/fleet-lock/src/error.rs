@@ -31,6 +31,10 @@ pub(crate) enum Error {
         "a restart would cost the store its quorum: {needed} of {voters} members must serve, and {left} would"
     )]
     Quorum { left: usize, needed: usize, voters: usize },
+    #[error(
+        "the machine has the only current copy of the volume {0}; `rmachine volume ls` shows the other copy"
+    )]
+    LastCopy(String),
     #[error("{0} does not run on another machine yet")]
     Draining(String),
     #[error("{0} does not run again yet")]
@@ -57,6 +61,7 @@ impl Error {
             Self::Upgrading => (StatusCode::LOCKED, "upgrading"),
             Self::Removing(_) => (StatusCode::LOCKED, "removing"),
             Self::Quorum { .. } => (StatusCode::LOCKED, "quorum_at_risk"),
+            Self::LastCopy(_) => (StatusCode::LOCKED, "volume_at_risk"),
             Self::Draining(_) => (StatusCode::LOCKED, "draining"),
             Self::Resuming(_) => (StatusCode::LOCKED, "resuming"),
             Self::Unhealthy(_) => (StatusCode::SERVICE_UNAVAILABLE, "unhealthy"),

@@ -77,6 +77,10 @@ impl Coordinator<'_> {
                 lock.restarts.value.iter().filter_map(|other| other.address.as_deref()).collect();
             quorum::check(self.registry.client(), address, &restarting, self.key("two-managers")).await?;
         }
+        // This has no time limit, since a large volume may take hours to catch up.
+        if let Some(volume) = slots.last_copy_on(&client.id) {
+            return Err(Error::LastCopy(volume.clone()));
+        }
         if lock.semaphore.value.holders.insert(client.id.clone()) || known.is_none() || was_ahead {
             lock.restarts.value.extend(known.is_none().then(|| restart.clone()));
             self.write(&lock).await?;

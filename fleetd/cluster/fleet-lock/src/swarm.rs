@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use swarm_api::volumes::Volume;
 use swarm_api::{Availability, TaskState};
 use swarm_core::State;
 
@@ -13,6 +14,8 @@ use swarm_core::State;
 #[non_exhaustive]
 pub struct Slots {
     by_name: BTreeMap<String, Slot>,
+    /// The replicated volumes that have their last current copy on each machine.
+    last_copies: BTreeMap<String, Vec<Volume>>,
 }
 
 #[derive(Debug, Default)]
@@ -54,7 +57,22 @@ impl Slots {
                 (false, _) => {}
             }
         }
-        Self { by_name: slots }
+        Self { by_name: slots, last_copies: BTreeMap::new() }
+    }
+
+    /// Adds the replicated volumes that have their last current copy on each machine.
+    #[must_use]
+    pub fn with_last_copies(self, last_copies: BTreeMap<String, Vec<Volume>>) -> Self {
+        Self { last_copies, ..self }
+    }
+
+    /// Returns the name of a volume in use whose last current copy is on a machine.
+    pub(crate) fn last_copy_on(&self, machine: &str) -> Option<&String> {
+        self.last_copies
+            .get(machine)?
+            .iter()
+            .find(|volume| !volume.users.is_empty())
+            .map(|volume| &volume.name)
     }
 
     /// The slots that may still have a running container on a machine.

@@ -1,5 +1,6 @@
 //! Tests the restart lock against a real etcd. The tests simulate the scheduler and the agents by writing their keys.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use fleet_lock::upgrade::{Action, Event, Outcome, Report, Step, Timer, Upgrade};
@@ -10,6 +11,7 @@ use http::{HeaderMap, Method};
 use kv_client::{Client, Config};
 use serde_json::{Value, json};
 use swarm_api::TaskState::{self, Pending, Running, Shutdown, Starting};
+use swarm_api::volumes::Volume;
 use swarm_core::{State, TaskRecord};
 
 const SEMAPHORE: &str = "com.coreos.airlock/groups/default/v1/semaphore";
@@ -22,6 +24,7 @@ struct Cluster {
     caller: Option<&'static str>,
     now: u64,
     swarm: Option<State>,
+    last_copies: BTreeMap<String, Vec<Volume>>,
     _etcd: Etcd,
 }
 
@@ -31,7 +34,15 @@ impl Cluster {
         let registry = Registry::new(Client::new(Config::new([etcd.endpoint()])).unwrap(), "/f");
         let mut headers = HeaderMap::new();
         headers.insert("fleet-lock-protocol", "true".parse().unwrap());
-        Some(Self { registry, headers, caller: None, now: 0, swarm: Some(State::default()), _etcd: etcd })
+        Some(Self {
+            registry,
+            headers,
+            caller: None,
+            now: 0,
+            swarm: Some(State::default()),
+            last_copies: BTreeMap::new(),
+            _etcd: etcd,
+        })
     }
 
     /// Sends a request, and returns `200` on success, or else the error's status and kind.
@@ -43,7 +54,8 @@ impl Cluster {
             body: body.as_bytes(),
             machine: self.caller,
         };
-        let slots = self.swarm.as_ref().map(Slots::of);
+        let slots =
+            self.swarm.as_ref().map(|state| Slots::of(state).with_last_copies(self.last_copies.clone()));
         let (status, body) =
             Coordinator::new(&self.registry, self.now).with_swarm(slots).answer(request).await;
         let body: Value = serde_json::from_str(&body).unwrap();
@@ -126,6 +138,26 @@ async fn it_speaks_fleetlock_and_shares_airlocks_semaphore() {
     );
     cluster.headers.clear();
     assert_eq!(cluster.lock("y").await, "400 missing_header");
+}
+
+#[tokio::test]
+async fn the_last_current_copy_of_a_volume_in_use_is_never_restarted() {
+    let Some(mut cluster) = Cluster::start() else { return };
+    cluster.populate().await;
+    let volume =
+        |users: Value| vec![serde_json::from_value(json!({ "name": "data", "users": users })).unwrap()];
+    cluster.last_copies.insert("a".into(), volume(json!(["db"])));
+    assert_eq!(cluster.lock("a").await, "423 volume_at_risk");
+    assert!(cluster.draining().await.is_empty());
+
+    // The other copy can also become stale during the drain, and no timeout overrides that.
+    cluster.last_copies.insert("a".into(), volume(json!([])));
+    assert_eq!(cluster.lock("a").await, "423 draining");
+    cluster.last_copies.insert("a".into(), volume(json!(["db"])));
+    cluster.now = 1 << 30;
+    assert_eq!(cluster.lock("a").await, "423 volume_at_risk");
+    cluster.last_copies.clear();
+    assert_eq!(cluster.lock("a").await, "200");
 }
 
 #[tokio::test]

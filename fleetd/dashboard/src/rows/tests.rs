@@ -86,6 +86,24 @@ fn a_service_that_left_its_data_behind_has_a_warning() {
 }
 
 #[test]
+fn a_replicated_volume_shows_the_progress_of_its_copies() {
+    let copies = json!([
+        {"machine": "1", "hostname": "a", "state": "current"},
+        {"machine": "2", "hostname": "b", "state": "syncing 40%"},
+    ]);
+    let listing =
+        json!({"volumes": [{"id": "v", "name": "data"}], "replicated": [{"id": "v", "copies": copies}]});
+    let mut observed = Observed::default();
+    observed.apply(Observation::Volumes(from_value(listing).unwrap()), 0);
+    let row = volumes::rows(&observed, 0).remove(0);
+    assert_eq!(
+        (row.status.health, row.facts[0].1.as_str()),
+        (Health::Warning, "a (current), b (syncing 40%)")
+    );
+    assert_eq!(row.on, ["1", "2"]);
+}
+
+#[test]
 fn a_volume_shows_its_last_backup_and_needs_attention_when_that_gets_old() {
     let volume =
         json!({"id": "v", "name": "data", "users": ["db"], "last_backup": {"time": "1970-01-01T00:00:00Z"}});

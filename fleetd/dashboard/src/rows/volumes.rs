@@ -20,6 +20,11 @@ pub(super) fn rows(observed: &Observed, now: Millis) -> Vec<Row> {
             row.on = vec![volume.machine.clone()];
             row.causes = vec![causes::machine(&volume.machine)];
         }
+        if let Some(summary) = listing.copies_of(volume) {
+            row.on = summary.copies.iter().map(|copy| copy.machine.clone()).collect();
+            row.causes = row.on.iter().map(|machine| causes::machine(machine)).collect();
+            row = row.fact("Copies", summary.describe_copies());
+        }
         let backup = volume.last_backup.as_ref();
         let backup =
             backup.map_or("never".to_owned(), |it| format!("{} ago", volume_health::age(it.time, now)));
@@ -36,6 +41,9 @@ fn status(listing: &Listing, listed: &VolumeStatus, cluster: &str, now: Timestam
             ProblemKind::Lost => (Health::Failed, "lost"),
             ProblemKind::Duplicate => (Health::Warning, "duplicated"),
             ProblemKind::Transfer => (Health::Warning, "transfer failed"),
+            ProblemKind::Waiting => (Health::Failed, "waiting"),
+            ProblemKind::Copies => (Health::Warning, "one copy"),
+            ProblemKind::Size => (Health::Warning, "wrong size"),
             _ => (Health::Warning, "not backed up"),
         };
         return Status::new(health, state)

@@ -54,7 +54,11 @@ impl Api {
     /// Returns a coordinator that can take and release the restart lock.
     pub(crate) async fn coordinator(&self) -> Coordinator<'_> {
         let Some(node) = self.node() else { return self.without_swarm() };
-        self.without_swarm().with_swarm(node.control.read(|state| Ok(Slots::of(state))).await.ok())
+        let slots = async {
+            let slots = node.control.read(|state| Ok(Slots::of(state))).await.ok()?;
+            Some(slots.with_last_copies(node.control.last_copies().await.ok()?))
+        };
+        self.without_swarm().with_swarm(slots.await)
     }
 
     fn without_swarm(&self) -> Coordinator<'_> {

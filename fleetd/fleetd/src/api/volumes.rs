@@ -3,8 +3,9 @@
 //! | request | body | effect |
 //! | --- | --- | --- |
 //! | `GET volumes` | | lists the volumes, whether they are uploaded, and the replicas that wait for data or have left some behind |
-//! | `POST volumes/ID/move` | `MoveRequest` | begins a move, and returns the volumes that take part |
+//! | `POST volumes/ID/move` | `MoveRequest` | begins a move, and returns the local volumes that take part |
 //! | `POST volumes/ID/restore` | `RestoreRequest` | begins a restore, and returns the volume that gets the data |
+//! | `POST volumes/ID/promote` | `MoveRequest` | continues a replicated volume with a copy that may be stale |
 //! | `DELETE volumes/ID/transfer` | | gives up a move or a restore |
 //! | `DELETE volumes/ID` | | forgets the volume |
 //!
@@ -53,9 +54,12 @@ impl Api {
                 let request = understood(serde_json::from_slice(&body))?;
                 control.restore_volume(id, &request).await.map(|volumes| reply::json(&volumes))
             }
+            (Method::POST, (id, "promote")) => {
+                control.promote_copy(id, &understood(serde_json::from_slice(&body))?).await.map(done)
+            }
             (Method::DELETE, (id, "transfer")) => control.cancel_transfer(id).await.map(done),
             (Method::DELETE, (id, "")) if !id.is_empty() => control.forget_volume(id).await.map(done),
-            (_, (_, "" | "move" | "restore" | "transfer")) => {
+            (_, (_, "" | "move" | "promote" | "restore" | "transfer")) => {
                 let message = "method not supported against this resource";
                 return Err(api_error(StatusCode::METHOD_NOT_ALLOWED, message));
             }
@@ -73,11 +77,14 @@ impl Api {
             if self.signer().is_worker() {
                 return None;
             }
-            let volumes = self.node()?.control.volumes().await.ok()?.volumes;
-            if volumes.is_empty() {
+            let report = self.node()?.control.volumes().await.ok()?;
+            if report.volumes.is_empty() {
                 return None;
             }
-            Some(Listing::new(volumes, self.uploads().await).prometheus(SystemTime::now().into()))
+            let replicated = report.replicated().to_vec();
+            let mut listing = Listing::new(report.volumes, self.uploads().await);
+            listing.replicated = replicated;
+            Some(listing.prometheus(SystemTime::now().into()))
         };
         tokio::time::timeout(METRICS_TIMEOUT, render).await.ok().flatten().unwrap_or_default()
     }

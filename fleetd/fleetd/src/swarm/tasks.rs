@@ -28,9 +28,28 @@ impl Node {
         while lease.wait_for(Option::is_some).await.is_ok() {
             self.removed.store(false, Ordering::Relaxed);
             let client = self.membership.cluster.client().clone();
-            tokio::select! {
-                () = swarm_agent::run_with_lease(self.agent_config(), client, ttl, self.image_provider(), lease.clone()) => {}
-                () = self.until_removed(&lease) => {}
+            let address = self.membership.setup.data_address;
+            let socket = self.membership.engine_socket();
+            let (stalls, stalled) = tokio::sync::watch::channel(Default::default());
+            let copies =
+                replication_agent::run_until_reset(client.clone(), self.machine(), address, socket, stalls);
+            let images = self.image_provider();
+            let tasks = swarm_agent::run_with_stalls(
+                self.agent_config(),
+                client,
+                ttl,
+                images,
+                lease.clone(),
+                stalled,
+            );
+            let must_reset = tokio::select! {
+                () = tasks => false,
+                () = self.until_removed(&lease) => false,
+                () = copies => true,
+            };
+            if must_reset {
+                self.reset_for_lost_volume().await;
+                continue;
             }
             tracing::warn!("this node was removed from the swarm: its tasks stop");
             self.removed.store(true, Ordering::Relaxed);
@@ -57,6 +76,7 @@ impl Node {
         let has_failed_disk = std::path::Path::new(filesystem_errors::FAILURE_FILE).exists();
         if has_failed_disk || services::is_shutting_down().await {
             self.stop_tasks().await;
+            replication_agent::release_all().await;
         } else if tasks_stay || !self.stop_tasks().await {
             return departure::hold_tasks(&socket, self.machine(), client).await;
         }

@@ -1,58 +1,84 @@
-//! Creates the file of a copy, and binds it to a loop device. All calls block.
+//! Creates and enlarges the two files in the directory of a copy, and binds them to loop devices. All calls block.
+//!
+//! DRBD's metadata has a file of its own. At the end of the data it would have to move whenever the volume grows, and a
+//! power cut at that moment would leave a copy that cannot be attached.
 
 use std::fs::{self, File, OpenOptions};
 use std::io;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
-use std::time::SystemTime;
 
 use hostos_stage1::loopdev;
-use rustix::fs::{FallocateFlags, fallocate, fstatvfs};
-use rustix::mount::{MountFlags, UnmountFlags, mount, unmount};
+use rustix::fs::{FallocateFlags, fallocate, statvfs};
 
-use crate::{Error, failed_to};
+use crate::{Error, failed_to, ioctl};
 
 const MIB: u64 = 1 << 20;
-/// The space that a new copy must leave free, because the same disk holds the cluster's store.
+const SECTOR: u64 = 512;
+/// The space that copies must leave free, because the same disk holds the cluster's store.
 const RESERVE: u64 = 256 * MIB;
 
-/// Creates a file of zeros with room for `size` bytes and DRBD's metadata. All of its blocks are allocated, so that a
-/// full disk cannot fail a write later.
-pub fn allocate(file: &Path, size: u64) -> Result<(), Error> {
-    // The bitmap has one bit for 4 KiB, and the rest of the metadata takes 36 KiB.
-    let length = size + (size >> 15).next_multiple_of(MIB) + MIB;
-    let action = || format!("create {}", file.display());
-    let created = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(file);
-    let created = created.map_err(failed_to(action()))?;
-    let disk = fstatvfs(&created).map_err(failed_to(action()))?;
-    let free = disk.f_bavail * disk.f_frsize;
-    if free < length + RESERVE {
-        return Err(Error::NoSpace { free, needed: length + RESERVE });
+/// Returns how many bytes new copies may take on the disk that has this directory.
+pub fn room(directory: &Path) -> io::Result<u64> {
+    let disk = statvfs(directory)?;
+    Ok((disk.f_bavail * disk.f_frsize).saturating_sub(RESERVE))
+}
+
+/// Creates or enlarges a copy's files, so that they have room for `size` bytes. The new blocks are zeros, and are
+/// allocated, so that a full disk cannot fail a write later.
+pub fn reserve(copy: &Path, size: u64) -> Result<(), Error> {
+    let [data, metadata] = files(copy);
+    // The bitmap has one bit for 4 KiB.
+    let lengths = [(metadata, MIB + (size >> 15).next_multiple_of(4096)), (data, size)];
+    let present = |file: &Path| fs::metadata(file).map_or(0, |it| it.len());
+    let needed = lengths.iter().map(|(file, length)| length.saturating_sub(present(file))).sum();
+    let free = room(copy).map_err(failed_to(format!("measure the disk of {}", copy.display())))?;
+    if free < needed {
+        return Err(Error::NoSpace { free, needed });
     }
-    fallocate(&created, FallocateFlags::empty(), 0, length).map_err(failed_to(action()))
+    lengths.iter().try_for_each(|(file, length)| {
+        lengthen(file, *length).map_err(failed_to(format!("allocate {}", file.display())))
+    })
 }
 
-/// Creates an empty ext4 filesystem in the first `size` bytes. `scratch` is an empty directory to mount it on.
-pub fn format(file: &Path, size: u64, scratch: &Path) -> Result<(), Error> {
-    let write = || {
-        let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
-        let time = u32::try_from(now).unwrap_or(u32::MAX);
-        let options = ext4_format::Options { label: String::new(), uuid: rand::random(), time };
-        let mut opened = OpenOptions::new().write(true).open(file)?;
-        ext4_format::format(&mut opened, size, &options).map_err(io::Error::other)?;
-        opened.sync_all()?;
-        // The engine fills only an empty volume from the image, and PostgreSQL refuses any other directory.
-        mount(bind(file)?, scratch, "ext4", MountFlags::empty(), None)?;
-        let removed = fs::remove_dir(scratch.join("lost+found"));
-        unmount(scratch, UnmountFlags::empty())?;
-        removed
+fn lengthen(file: &Path, length: u64) -> io::Result<()> {
+    let opened = OpenOptions::new().write(true).create(true).truncate(false).mode(0o600).open(file)?;
+    let present = opened.metadata()?.len();
+    if present < length {
+        if let Err(error) = fallocate(&opened, FallocateFlags::KEEP_SIZE, present, length - present) {
+            // This frees the blocks that were allocated before the failure.
+            opened.set_len(present)?;
+            return Err(error.into());
+        }
+        opened.set_len(length)?;
+    }
+    opened.sync_all()?;
+    devices_of(file)?.iter().try_for_each(|device| ioctl::update_capacity(&File::open(device)?))
+}
+
+/// Returns the bytes that DRBD could use of a copy, or 0 if the copy is not attached.
+pub fn capacity(copy: &Path) -> u64 {
+    let [data, _] = files(copy);
+    let sectors = || -> Option<u64> {
+        let device = devices_of(&data).ok()?.pop()?;
+        fs::read_to_string(Path::new("/sys/block").join(device.file_name()?).join("size"))
+            .ok()?
+            .trim()
+            .parse()
+            .ok()
     };
-    write().and(unbind(file)).map_err(failed_to("create the volume's filesystem"))
+    sectors().unwrap_or(0) * SECTOR
 }
 
-/// Writes whatever the disk has cached of the file.
-pub fn flush(file: &Path) -> Result<(), Error> {
-    File::open(file).and_then(|file| file.sync_all()).map_err(failed_to(format!("flush {}", file.display())))
+/// Writes whatever the disk has cached of a copy.
+pub fn flush(copy: &Path) -> Result<(), Error> {
+    let flushed = files(copy).iter().try_for_each(|file| File::open(file)?.sync_all());
+    flushed.map_err(failed_to(format!("flush {}", copy.display())))
+}
+
+/// Returns the files with a copy's data and metadata.
+pub(crate) fn files(copy: &Path) -> [PathBuf; 2] {
+    ["data", "metadata"].map(|name| copy.join(name))
 }
 
 /// Returns the file's loop device, which is created if there is none.

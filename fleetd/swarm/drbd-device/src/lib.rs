@@ -1,7 +1,8 @@
 //! Drives the kernel's DRBD 8.4 through the `drbdsetup` and `drbdmeta` of the host image.
 //!
 //! ```text
-//! ext4 ── /dev/drbdN ── loop device ── a preallocated file, with DRBD's metadata at its end
+//! ext4 ── /dev/drbdN ─┬─ loop device ── the preallocated file `data`
+//!                     └─ loop device ── the file `metadata`
 //! ```
 //!
 //! This crate decides nothing; `replication-core` does. The kernel calls `/usr/lib/drbd/handler` to fence its peer. That
@@ -9,6 +10,8 @@
 //! [`Resource::resume`]. DRBD exists only in machines, so everything but the parser is tested in `tests/tests/it/swarm`.
 
 pub mod backing;
+pub mod filesystem;
+mod ioctl;
 mod resource;
 mod state;
 mod tools;
@@ -33,7 +36,7 @@ pub enum Error {
     },
     #[error("`{command}` failed: {message}")]
     Command { command: String, code: Option<i32>, message: String },
-    #[error("the disk has {} MiB free, and the copy needs {} MiB", .free >> 20, .needed >> 20)]
+    #[error("the disk has {} MiB to spare, and the copy needs {} MiB more", .free >> 20, .needed >> 20)]
     NoSpace { free: u64, needed: u64 },
 }
 

@@ -45,21 +45,42 @@ impl Resource {
         Path::new(RUN_DIRECTORY).join(&self.name)
     }
 
-    /// Writes the metadata of an empty copy into a file from [`backing::allocate`].
-    pub async fn create_metadata(&self, file: &Path) -> Result<(), Error> {
-        let created = self.change_metadata(&bind(file)?, "create-md").await;
-        created.and(unbind(file))
+    /// Writes the metadata of an empty copy into the files from [`backing::reserve`].
+    pub async fn create_metadata(&self, copy: &Path) -> Result<(), Error> {
+        let created = self.change_metadata(copy, "create-md").await;
+        created.and(unbind(copy))
     }
 
-    /// Makes a file the disk of an unconnected secondary. The resource must be [down](Self::down).
-    pub async fn attach(&self, file: &Path) -> Result<(), Error> {
+    /// Tells DRBD that a new copy holds only zeros, as every new copy of this resource does. It then marks the blocks
+    /// that are written, and copies only those to a peer that is still in this state.
+    pub async fn declare_zeros(&self, copy: &Path) -> Result<(), Error> {
+        // The first attachment marks all blocks.
+        self.attach(copy).await?;
+        run(&format!("drbdsetup new-current-uuid {} --clear-bitmap", self.minor)).await?;
+        self.down(copy).await?;
+        // DRBD reserves the small UUIDs, and the lowest bit.
+        let uuid =
+            self.name.bytes().fold(0_u64, |sum, byte| sum.wrapping_mul(257) ^ u64::from(byte)) << 1 | 1 << 63;
+        let declared = self.change_metadata(copy, &format!("set-gi {uuid:016X}:0:0:0:1:1")).await;
+        declared.and(unbind(copy))
+    }
+
+    /// Makes a copy the disk of an unconnected secondary. The resource must be [down](Self::down).
+    pub async fn attach(&self, copy: &Path) -> Result<(), Error> {
         let Self { name, minor } = self;
-        let disk = bind(file)?;
         // After a crash, this marks the blocks that were being written as out of sync.
-        self.change_metadata(&disk, "apply-al").await?;
+        self.change_metadata(copy, "apply-al").await?;
+        let [data, metadata] = backing::files(copy);
+        let disks = [bind(&data)?, bind(&metadata)?].join(" ");
         run(&format!("drbdsetup new-resource {name}")).await?;
         run(&format!("drbdsetup new-minor {name} {minor} 0")).await?;
-        run(&format!("drbdsetup attach {minor} {disk} {disk} internal {DISK_OPTIONS}")).await.map(drop)
+        run(&format!("drbdsetup attach {minor} {disks} flexible {DISK_OPTIONS}")).await.map(drop)
+    }
+
+    /// Makes the device as large as both copies allow, as soon as the peer has answered. The new blocks are zeros in
+    /// both, so they are not copied.
+    pub async fn grow(&self) -> Result<(), Error> {
+        run(&format!("drbdsetup resize {} --assume-clean", self.minor)).await.map(drop)
     }
 
     /// Starts to connect. If both copies have changed since they parted, the one that `yields` loses its changes.
@@ -75,11 +96,10 @@ impl Resource {
     }
 
     /// Makes the device writable. The caller vouches that the peer is fenced.
-    pub async fn promote(&self, is_forced: bool) -> Result<(), Error> {
+    pub async fn promote(&self) -> Result<(), Error> {
         let permit = self.permit();
         fs::write(&permit, "").map_err(failed_to(format!("create {}", permit.display())))?;
-        let force = if is_forced { "--force" } else { "" };
-        let promoted = run(&format!("drbdsetup primary {} {force}", self.minor)).await;
+        let promoted = run(&format!("drbdsetup primary {}", self.minor)).await;
         self.withdraw_permit().and(promoted.map(drop))
     }
 
@@ -101,12 +121,12 @@ impl Resource {
         run(&format!("drbdsetup secondary {}", self.minor)).await.map(drop)
     }
 
-    /// Removes the resource from the kernel, if it is there, and releases its file.
-    pub async fn down(&self, file: &Path) -> Result<(), Error> {
+    /// Removes the resource from the kernel, if it is there, and releases the copy's files.
+    pub async fn down(&self, copy: &Path) -> Result<(), Error> {
         if self.state().await?.is_some() {
             run(&format!("drbdsetup down {}", self.name)).await?;
         }
-        unbind(file)
+        unbind(copy)
     }
 
     /// Returns the device's state, or `None` if the resource does not exist.
@@ -123,8 +143,10 @@ impl Resource {
         Ok(Some(device))
     }
 
-    async fn change_metadata(&self, disk: &str, command: &str) -> Result<(), Error> {
-        run(&format!("drbdmeta {} v08 {disk} internal {command} --force", self.minor)).await.map(drop)
+    async fn change_metadata(&self, copy: &Path, command: &str) -> Result<(), Error> {
+        let [_, metadata] = backing::files(copy);
+        let disk = bind(&metadata)?;
+        run(&format!("drbdmeta {} v08 {disk} flex-external {command} --force", self.minor)).await.map(drop)
     }
 
     fn permit(&self) -> PathBuf {
@@ -143,6 +165,7 @@ fn bind(file: &Path) -> Result<String, Error> {
     Ok(device.display().to_string())
 }
 
-fn unbind(file: &Path) -> Result<(), Error> {
-    backing::unbind(file).map_err(failed_to(format!("release the loop device of {}", file.display())))
+fn unbind(copy: &Path) -> Result<(), Error> {
+    let released = backing::files(copy).iter().try_for_each(|file| backing::unbind(file));
+    released.map_err(failed_to(format!("release the loop devices of {}", copy.display())))
 }

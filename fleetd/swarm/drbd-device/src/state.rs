@@ -18,6 +18,7 @@ pub(crate) fn parse(listing: &str) -> Option<Device> {
         None | Some("Diskless" | "Failed") => Disk::Failed,
         Some(_) => Disk::Inconsistent,
     };
+    device.size = number("device", "size") << 10;
     let replication = field("peer-device", "replication");
     device.link = match (field("connection", "connection"), field("peer-device", "peer-disk")) {
         (None | Some("StandAlone"), _) => Link::StandAlone,

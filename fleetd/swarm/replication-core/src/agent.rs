@@ -3,22 +3,25 @@
 //! The caller performs one action, observes the copy again, and repeats. It reports once no action is left, or when an
 //! action has failed. It never passes a record that is older than one it has passed before.
 
-use crate::{Disk, Link, Phase, Record, Report};
+use crate::{Disk, Link, Phase, Record, Report, growth};
 
 /// One step on a machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Action {
-    /// Creates an empty copy with this number. The first copy of a volume also gets a filesystem.
-    Create { copy: u64, is_first: bool },
+    /// Creates the copy with this number.
+    Create {
+        copy: u64,
+        content: Content,
+    },
     /// Attaches the copy to DRBD as an unconnected secondary, under a new attachment.
     Attach,
     /// Notes the record's link as joined, and then connects. A secondary gives up any writes that only it has.
     Connect,
     /// Disconnects without asking the peer, flushes the copy, and then notes the record's link as cut.
     Cut,
-    /// Makes the copy writable. Only the first copy of a new volume is inconsistent then, and must be forced.
-    Promote { is_forced: bool },
+    /// Makes the copy writable.
+    Promote,
     /// Lets the kernel complete the writes that it has held back.
     Resume,
     /// Makes the copy read-only. This fails while the filesystem is mounted.
@@ -27,6 +30,29 @@ pub enum Action {
     Reset,
     /// Detaches and deletes the copy.
     Delete,
+    /// Enlarges the copy's file.
+    Reserve {
+        size: u64,
+    },
+    /// Makes DRBD use the space that both copies have reserved.
+    GrowDevice {
+        size: u64,
+    },
+    GrowFilesystem {
+        size: u64,
+    },
+}
+
+/// What a new copy holds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Content {
+    /// Nothing that DRBD could rely on, so that all blocks are copied.
+    Unknown,
+    /// Only zeros, as the first copy once did. Only the blocks that have been written since are copied.
+    Zeros,
+    /// A new filesystem, with the files of the record's source if it has one.
+    Filesystem,
 }
 
 /// Returns the next action. `own` describes the machine's copy: its number is 0 if there is no file, and its attachment
@@ -39,10 +65,7 @@ pub fn next_action(record: &Record, machine: &str, own: &Report) -> Option<Actio
     let member = if record.is_removed { None } else { record.member(machine) };
     let Some(member) = member.filter(|member| member.copy == own.copy) else {
         if own.copy == 0 {
-            // An empty copy must never take the place of one that the record relies on.
-            let may_be_empty = if is_primary { record.is_new } else { record.phase == Phase::Alone };
-            let create = Action::Create { copy: member?.copy, is_first: is_primary };
-            return may_be_empty.then_some(create);
+            return Some(Action::Create { copy: member?.copy, content: content(record, is_primary)? });
         }
         // A copy that was replaced by one on another machine stays until its successor is complete.
         let is_needless = member.is_some() || record.is_removed || record.is_secondary_current;
@@ -58,12 +81,24 @@ pub fn next_action(record: &Record, machine: &str, own: &Report) -> Option<Actio
     if must_cut(record, own, is_admitted, is_primary) {
         return Some(Action::Cut);
     }
-    match record.phase {
+    let action = match record.phase {
         Phase::Alone if !is_primary => step_down(record, own),
-        Phase::Alone if is_admitted => continue_alone(record, own),
+        Phase::Alone if is_admitted => continue_alone(own),
         Phase::Releasing if own.device.is_primary && own.cut != record.link => Some(Action::Demote),
         _ => None,
+    };
+    action.or_else(|| growth::next_action(record, is_primary, own))
+}
+
+/// Returns what a missing copy is created with. An empty copy must never take the place of one that the record relies on.
+fn content(record: &Record, is_primary: bool) -> Option<Content> {
+    if is_primary {
+        let is_ready = record.is_new && record.source.as_ref().is_none_or(|source| source.is_idle);
+        return is_ready.then_some(Content::Filesystem);
     }
+    // The first resynchronisation makes DRBD forget which blocks differ from zeros.
+    let content = if record.link == 0 { Content::Zeros } else { Content::Unknown };
+    (record.phase == Phase::Alone).then_some(content)
 }
 
 fn must_cut(record: &Record, own: &Report, is_admitted: bool, is_primary: bool) -> bool {
@@ -77,12 +112,11 @@ fn must_cut(record: &Record, own: &Report, is_admitted: bool, is_primary: bool) 
     !is_admitted || is_over || is_broken || has_stepped_down || device.disk == Disk::Failed
 }
 
-fn continue_alone(record: &Record, own: &Report) -> Option<Action> {
+fn continue_alone(own: &Report) -> Option<Action> {
     let device = &own.device;
     match device.disk {
-        Disk::Consistent if !device.is_primary => Some(Action::Promote { is_forced: false }),
+        Disk::Consistent if !device.is_primary => Some(Action::Promote),
         Disk::Consistent if device.is_suspended => Some(Action::Resume),
-        Disk::Inconsistent if record.is_new => Some(Action::Promote { is_forced: true }),
         _ => None,
     }
 }

@@ -1,12 +1,16 @@
 //! What the leader believes about the machines. A wrong belief can delay a service, but never loses a write.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
 
 /// The cluster's machines, by id. A machine that is not listed was removed.
 pub type Cluster = BTreeMap<String, Machine>;
 
 /// One machine, as far as it concerns one volume.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
 #[non_exhaustive]
 #[expect(clippy::struct_excessive_bools, reason = "the facts are independent of each other")]
 pub struct Machine {
@@ -26,6 +30,10 @@ pub struct Machine {
     pub free: Option<u64>,
     /// How many copies of volumes the machine has.
     pub copies: usize,
+    /// How many of those belong to companions, which are the volumes that services mount together with this one.
+    pub companions: usize,
+    /// Whether some companion has no current copy on the machine, so that the services could not start there.
+    pub lacks_companions: bool,
 }
 
 impl Machine {
@@ -51,9 +59,9 @@ pub(crate) fn is_up(cluster: &Cluster, machine: &str) -> bool {
     cluster.get(machine).is_some_and(|machine| !machine.is_down)
 }
 
-/// Returns the machines that can get a new copy, those with the fewest copies first.
+/// Returns the machines that can get a new copy. Those with companions come first, and then those with few copies.
 pub(crate) fn candidates(cluster: &Cluster, size: u64) -> Vec<(&String, &Machine)> {
     let mut candidates = Vec::from_iter(cluster.iter().filter(|(_, it)| it.obstacle(size).is_none()));
-    candidates.sort_by_key(|(_, machine)| machine.copies);
+    candidates.sort_by_key(|(_, machine)| (Reverse(machine.companions), machine.copies));
     candidates
 }

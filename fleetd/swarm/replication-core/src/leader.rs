@@ -1,7 +1,7 @@
 //! Decides the next change of a volume's record: fencing, failover, handover, resynchronisation and rebuilding.
 
 use crate::cluster::{self, is_up};
-use crate::{Cluster, Disk, Link, Member, Phase, Record, Report, Reports};
+use crate::{Cluster, Disk, Link, Member, Phase, Record, Report, Reports, growth, moves};
 
 /// A volume as the leader sees it.
 #[derive(Clone, Copy, Debug)]
@@ -18,7 +18,9 @@ pub fn advance(view: View<'_>) -> Option<Record> {
     if record.is_removed || view.is_rolled_back() {
         return None;
     }
-    if let Some(next) = replace_new_primary(view) {
+    if let Some(next) =
+        growth::note_size(view).or_else(|| moves::finish(view)).or_else(|| replace_new_primary(view))
+    {
         return Some(next);
     }
     if record.phase == Phase::Alone {
@@ -35,7 +37,7 @@ pub fn is_gone(view: View<'_>) -> bool {
 /// Starts again on another machine if the first copy of a new volume cannot be created.
 fn replace_new_primary(view: View<'_>) -> Option<Record> {
     let record = view.record;
-    if !record.is_new || !view.is_gone_for_good(&record.primary) {
+    if !record.is_new || record.source.is_some() || !view.is_gone_for_good(&record.primary) {
         return None;
     }
     let mut next = record.alone();
@@ -65,6 +67,10 @@ fn restore_secondary(view: View<'_>) -> Option<Record> {
         return None;
     }
     let mut next = record.next();
+    if let Some(machine) = moves::newcomer(record) {
+        next.secondary = Member::new(machine, &view.cluster.get(machine)?.hostname, next.generation);
+        return Some(next);
+    }
     if view.is_gone_for_good(&record.secondary)
         && let Some(spare) = view.spare(next.generation)
     {
@@ -149,13 +155,17 @@ fn follow_link(view: View<'_>) -> Option<Record> {
     let primary = view.primary().filter(|report| report.is_intact(&record.primary))?;
     let is_mirroring = primary.joined == record.link && primary.device.link == Link::Mirroring;
     let is_draining = view.cluster.get(&record.primary.machine).is_some_and(|it| it.is_draining);
+    let should_leave = is_draining && moves::newcomer(record).is_none() || moves::awaits_handover(record);
     match record.phase {
+        Phase::Syncing | Phase::Mirrored if moves::newcomer(record).is_some() => {
+            next.phase = Phase::Splitting
+        }
         Phase::Syncing if is_mirroring => {
             next.phase = Phase::Mirrored;
             next.is_secondary_current = true;
             next.is_new = false;
         }
-        Phase::Mirrored if is_draining && view.can_hand_over() => next.phase = Phase::Releasing,
+        Phase::Mirrored if should_leave && view.can_hand_over() => next.phase = Phase::Releasing,
         _ => return None,
     }
     Some(next)
@@ -208,7 +218,8 @@ impl<'a> View<'a> {
     /// Whether the secondary can take over, and its machine can then run the volume's services.
     pub(crate) fn can_hand_over(self) -> bool {
         let machine = self.cluster.get(&self.record.secondary.machine);
-        self.can_take_over() && machine.is_some_and(|it| it.suits_services && !it.is_draining)
+        self.can_take_over()
+            && machine.is_some_and(|it| it.suits_services && !it.is_draining && !it.lacks_companions)
     }
 
     fn is_gone_for_good(self, member: &Member) -> bool {
@@ -223,7 +234,7 @@ impl<'a> View<'a> {
         Some(Member::new(id, &machine.hostname, generation))
     }
 
-    fn has_failed_copy(self, machine: &str) -> bool {
+    pub(crate) fn has_failed_copy(self, machine: &str) -> bool {
         self.reports.get(machine).is_some_and(|report| report.device.disk == Disk::Failed)
     }
 }

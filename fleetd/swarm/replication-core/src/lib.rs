@@ -25,8 +25,10 @@
 
 pub mod agent;
 mod cluster;
+pub mod growth;
 pub mod labels;
 pub mod leader;
+pub mod moves;
 mod record;
 mod report;
 pub mod requests;
@@ -37,6 +39,6 @@ pub mod status;
 mod summary;
 
 pub use cluster::{Cluster, Machine};
-pub use record::{DEVICES, Endpoint, Member, Phase, Record};
+pub use record::{DEVICES, Destination, Endpoint, Member, Phase, Record, Source};
 pub use report::{Device, Disk, Link, Report, Reports};
 pub use summary::{CopySummary, Summary};

@@ -6,26 +6,33 @@
 //!   └── from any phase, once the copy that continues has cut the link
 //! ```
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
+use swarm_api::volumes::{Mark, Origin, Volume};
 
 /// The directory in which the primary's machine has a link to each writable device, named after its volume.
 pub const DEVICES: &str = "/run/replicated-volumes/by-name";
 
 /// Says where a volume's copies are, and which of them are current.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 #[non_exhaustive]
 pub struct Record {
+    /// Names the pair of copies on the machines. A volume that is converted twice gets a new one.
     pub id: String,
     /// The name by which services mount the volume. It is unique in the cluster.
     pub name: String,
-    /// The size of the filesystem in bytes.
+    /// The size in bytes that both copies have reserved. It never shrinks.
     pub size: u64,
+    /// The size that the labels ask for. The machines reserve it before it becomes the [`size`](Self::size).
+    pub wanted_size: u64,
+    /// Whether the size has ever changed, so that the filesystem may be smaller than its device.
+    pub has_grown: bool,
     /// The number of the DRBD device on both machines, which also selects its TCP port.
     pub minor: u16,
-    /// Grows with every change of the record.
+    /// Grows with every decision about the copies.
     pub generation: u64,
     pub phase: Phase,
     /// The generation at which the latest link was allowed, or 0.
@@ -41,6 +48,34 @@ pub struct Record {
     pub is_removed: bool,
     /// The attachment of a deposed primary whose machine may reset itself now.
     pub reset: Option<String>,
+    /// The move that is under way.
+    pub destination: Option<Destination>,
+    /// The local volume from which the first copy is filled.
+    pub source: Option<Source>,
+    /// What a replicated volume has in common with a local one, and keeps through a conversion: the id under which users
+    /// and the bucket know it, its labels, its users and its last backup.
+    pub volume: Volume,
+    /// The names of the services that have asked for copies. If they stop asking, the volume becomes a local one.
+    pub askers: BTreeSet<String>,
+}
+
+/// A machine that should get a copy.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Destination {
+    pub machine: String,
+    /// Whether that copy should also become the primary.
+    pub is_primary: bool,
+}
+
+/// A local volume that is being converted, or was. It stays untouched until both copies have its data.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Source {
+    pub machine: String,
+    pub mark: Mark,
+    /// Whether all tasks that could write to it have ended.
+    pub is_idle: bool,
 }
 
 /// One copy of a volume.
@@ -100,6 +135,21 @@ impl Record {
         Some(if self.primary.machine == machine { &self.secondary } else { &self.primary })
     }
 
+    /// Describes the volume as a local one on the primary's machine. Backups and listings treat it as such.
+    pub fn as_volume(&self) -> Volume {
+        let mut volume = self.volume.clone();
+        volume.name.clone_from(&self.name);
+        volume.machine.clone_from(&self.primary.machine);
+        volume.hostname.clone_from(&self.primary.hostname);
+        volume.origin = if self.is_new { Origin::New } else { Origin::Marked };
+        volume
+    }
+
+    /// Whether the copies hold the volume's data.
+    pub fn has_data(&self) -> bool {
+        !self.is_new && !self.is_removed
+    }
+
     /// Returns a copy of the record with the next generation.
     pub(crate) fn next(&self) -> Self {
         Self { generation: self.generation + 1, ..self.clone() }
@@ -120,6 +170,13 @@ impl Member {
     /// Orders an empty copy.
     pub(crate) fn new(machine: &str, hostname: &str, generation: u64) -> Self {
         Self { machine: machine.into(), hostname: hostname.into(), copy: generation, ..Self::default() }
+    }
+}
+
+impl Source {
+    /// Describes a local volume whose tasks may still run.
+    pub fn of(volume: &Volume) -> Self {
+        Self { machine: volume.machine.clone(), mark: volume.mark(), is_idle: false }
     }
 }
 

@@ -25,6 +25,10 @@ pub struct Report {
     /// The latest link that this attachment has cut, or 0.
     pub cut: u64,
     pub device: Device,
+    /// The bytes that the copy has reserved.
+    pub capacity: u64,
+    /// The size to which this attachment has grown the filesystem, or 0.
+    pub filesystem: u64,
     pub endpoint: Option<Endpoint>,
     /// Why the machine's last action failed.
     pub error: String,
@@ -40,6 +44,8 @@ pub struct Device {
     pub is_suspended: bool,
     pub disk: Disk,
     pub link: Link,
+    /// The size in bytes on which the two machines last agreed.
+    pub size: u64,
     /// DRBD's current UUID, which names the generation of the data.
     pub data: u64,
     /// DRBD's bitmap UUID, which names the generation that the peer had when it was lost. It is 0 while both agree.

@@ -16,16 +16,22 @@ pub const MAX_VOLUMES: u16 = 200;
 pub enum RequestError {
     #[error("needs three managers to decide which copy is current, and the cluster has {0}")]
     TooFewManagers(usize),
+    #[error("needs a current host image with the kernel module drbd on every manager, and {0} has none")]
+    OldManager(String),
     #[error("needs two machines for its copies, but {}", .0.join(", and "))]
     TooFewMachines(Vec<String>),
     #[error("would be one more than the {MAX_VOLUMES} replicated volumes that a cluster can have")]
     TooManyVolumes,
     #[error("has no copy on that machine")]
     NoCopy,
-    #[error(
-        "cannot switch to {0} until the copy there is current, and the machine can run the volume's services"
-    )]
-    NotCurrent(String),
+    #[error("cannot have a copy on {0}, which {1}")]
+    Unsuitable(String, &'static str),
+    #[error("cannot move while it {0}")]
+    Waits(String),
+    #[error("has the size {0}M, and cannot shrink")]
+    Shrinks(u64),
+    #[error("cannot grow to {0}M, because {1} has too little free space")]
+    NoRoom(u64, String),
     #[error("has no complete copy on {0}, or that machine is not in contact")]
     Unusable(String),
     #[error("does not need a choice, because its current copy is in contact")]
@@ -34,11 +40,20 @@ pub enum RequestError {
     LastCurrentCopy(String),
 }
 
-/// Checks that a cluster can have a replicated volume of this size.
-pub fn check_cluster(cluster: &Cluster, size: u64) -> Result<(), RequestError> {
+/// Checks that a cluster can have a replicated volume of this size. `home` is the machine that has its data now.
+pub fn check_cluster(cluster: &Cluster, size: u64, home: Option<&str>) -> Result<(), RequestError> {
     let managers = cluster.values().filter(|machine| machine.is_manager).count();
     if managers < MIN_MANAGERS {
         return Err(RequestError::TooFewManagers(managers));
+    }
+    // A manager of an older release would, as the leader, take the volume for a local one.
+    if let Some(manager) = cluster.values().find(|machine| machine.is_manager && !machine.is_capable) {
+        return Err(RequestError::OldManager(manager.hostname.clone()));
+    }
+    if let Some(machine) = home.and_then(|home| cluster.get(home))
+        && let Some(obstacle) = machine.obstacle(size)
+    {
+        return Err(RequestError::Unsuitable(machine.hostname.clone(), obstacle));
     }
     if cluster::candidates(cluster, size).len() < 2 {
         let obstacles =
@@ -48,34 +63,23 @@ pub fn check_cluster(cluster: &Cluster, size: u64) -> Result<(), RequestError> {
     Ok(())
 }
 
-/// Returns the record of a new volume. `minors` are those of the existing records.
+/// Returns the record of a new volume, without its ids. Its primary is on `home`, if that is a machine of the cluster.
+/// `minors` are those of the existing records.
 pub fn create(
     cluster: &Cluster,
-    id: String,
     name: &str,
     size: u64,
+    home: Option<&str>,
     minors: &BTreeSet<u16>,
 ) -> Result<Record, RequestError> {
-    check_cluster(cluster, size)?;
+    check_cluster(cluster, size, home)?;
     let minor = (0..MAX_VOLUMES).find(|minor| !minors.contains(minor)).ok_or(RequestError::TooManyVolumes)?;
-    let candidates = cluster::candidates(cluster, size);
+    let mut candidates = cluster::candidates(cluster, size);
+    candidates.sort_by_key(|(id, _)| Some(id.as_str()) != home);
     let [primary, secondary] =
         [0, 1].map(|rank| Member::new(candidates[rank].0, &candidates[rank].1.hostname, 1));
     let name = name.to_owned();
-    Ok(Record { id, name, size, minor, generation: 1, primary, secondary, is_new: true, ..Record::default() })
-}
-
-/// Begins to make the copy on `machine` the primary. Returns `None` if it is the primary, or is about to be.
-pub fn hand_over(view: View<'_>, machine: &str) -> Result<Option<Record>, RequestError> {
-    let record = view.record;
-    let member = record.member(machine).ok_or(RequestError::NoCopy)?;
-    if *member == record.primary || record.phase == Phase::Releasing {
-        return Ok(None);
-    }
-    if record.phase != Phase::Mirrored || !view.can_hand_over() {
-        return Err(RequestError::NotCurrent(member.hostname.clone()));
-    }
-    Ok(Some(Record { phase: Phase::Releasing, ..record.next() }))
+    Ok(Record { name, size, minor, generation: 1, primary, secondary, is_new: true, ..Record::default() })
 }
 
 /// Checks that a machine can be stopped or removed without taking down the volume's last current copy.
@@ -88,7 +92,7 @@ pub fn check_departure(view: View<'_>, machine: &str) -> Result<(), RequestError
         let is_primary_intact = view.primary().is_some_and(|report| report.is_intact(&record.primary));
         record.phase != Phase::Alone && !(is_primary_intact && view.is_up(&record.primary))
     };
-    if is_last && !record.is_new && !record.is_removed {
+    if is_last && record.has_data() {
         return Err(RequestError::LastCurrentCopy(member.hostname.clone()));
     }
     Ok(())

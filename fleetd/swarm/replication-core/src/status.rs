@@ -2,6 +2,8 @@
 
 use std::fmt;
 
+use swarm_api::volumes::Condition;
+
 use crate::leader::View;
 use crate::{Disk, Link, Member, Phase, Report};
 
@@ -13,6 +15,8 @@ pub enum Wait {
     Removed,
     #[error("is being created on {0} and {1}")]
     Creating(String, String),
+    #[error("is being converted to a replicated volume on {0} and {1}")]
+    Converting(String, String),
     #[error("cannot be created on {0}: {1}")]
     CannotCreate(String, String),
     #[error("is switching to its copy on {0}")]
@@ -62,7 +66,8 @@ pub fn wait(view: View<'_>) -> Option<Wait> {
             let report = Report::of(view.reports, member).filter(|report| !report.error.is_empty())?;
             Some(Wait::CannotCreate(member.hostname.clone(), report.error.clone()))
         });
-        return failure.or(Some(Wait::Creating(primary, secondary)));
+        let progress = if record.source.is_some() { Wait::Converting } else { Wait::Creating };
+        return failure.or(Some(progress(primary, secondary)));
     }
     let is_intact = |report: &&Report| report.is_intact(&record.primary);
     let is_open = view.primary().filter(is_intact).is_some_and(|report| report.device.is_primary);
@@ -82,6 +87,26 @@ pub fn wait(view: View<'_>) -> Option<Wait> {
     } else {
         Wait::Opening(primary)
     })
+}
+
+/// Says whether the volume's data can be reached, in the terms of a local volume.
+pub fn condition(view: View<'_>) -> Condition {
+    let primary = &view.record.primary;
+    match wait(view) {
+        None | Some(Wait::Creating(..)) => Condition::Available,
+        Some(Wait::NoCurrentCopy(..)) if !view.cluster.contains_key(&primary.machine) => {
+            Condition::MachineRemoved
+        }
+        Some(Wait::NoCurrentCopy(..)) if view.is_up(primary) => Condition::Missing,
+        Some(_) => Condition::Unreachable,
+    }
+}
+
+/// Whether the secondary can be expected to take over from a drained primary, at the latest when it has caught up.
+pub fn expects_handover(view: View<'_>) -> bool {
+    let secondary = &view.record.secondary;
+    let is_fit = view.cluster.get(&secondary.machine).is_some_and(|machine| machine.obstacle(0).is_none());
+    is_fit && !view.has_failed(secondary)
 }
 
 /// Returns the state of one of the record's two copies.

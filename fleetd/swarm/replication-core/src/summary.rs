@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 
 use crate::leader::View;
-use crate::{Member, Phase, requests, status};
+use crate::{Member, Phase, growth, requests, status};
 
 /// What users see of a replicated volume.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -14,7 +14,7 @@ use crate::{Member, Phase, requests, status};
 pub struct Summary {
     pub id: String,
     pub name: String,
-    /// The size of the filesystem in bytes.
+    /// The size of each copy in bytes.
     pub size: u64,
     /// The names of the services that mount the volume.
     pub users: BTreeSet<String>,
@@ -24,6 +24,12 @@ pub struct Summary {
     pub wait: String,
     /// Whether the volume would survive the loss of either machine.
     pub is_redundant: bool,
+    /// Whether the data is still in a local volume, which has the same id.
+    pub is_converting: bool,
+    /// Why the volume does not get the size that its labels ask for, as a predicate of the volume, or nothing.
+    pub size_problem: String,
+    /// The id of the machine to which the volume is moving, or nothing.
+    pub destination: String,
 }
 
 /// One copy of a [`Summary`].
@@ -35,6 +41,8 @@ pub struct CopySummary {
     pub hostname: String,
     /// A [`CopyState`](status::CopyState) as text.
     pub state: String,
+    /// The percentage of the blocks that are known to be up to date.
+    pub percent: u8,
     /// Whether the volume would lose writes if this copy were destroyed now.
     pub is_indispensable: bool,
     /// What is lost if an operator chooses this copy. It is empty unless the copy can be chosen now.
@@ -42,28 +50,36 @@ pub struct CopySummary {
 }
 
 impl Summary {
-    /// Describes a volume, except for its users.
+    /// Describes a volume.
     pub fn of(view: View<'_>) -> Self {
         let record = view.record;
         let describe = |member: &Member| CopySummary {
             machine: member.machine.clone(),
             hostname: member.hostname.clone(),
             state: status::copy_state(view, member).to_string(),
+            percent: match status::copy_state(view, member) {
+                status::CopyState::Current => 100,
+                status::CopyState::Syncing(percent) => percent,
+                _ => 0,
+            },
             is_indispensable: requests::check_departure(view, &member.machine).is_err(),
             cost_of_choice: requests::choose_copy(view, &member.machine)
                 .map(|(_, cost)| cost)
                 .unwrap_or_default(),
         };
         Self {
-            id: record.id.clone(),
+            id: record.volume.id.clone(),
             name: record.name.clone(),
             size: record.size,
-            users: BTreeSet::new(),
+            users: record.volume.users.clone(),
             copies: vec![describe(&record.primary), describe(&record.secondary)],
             wait: status::wait(view).map(|wait| wait.to_string()).unwrap_or_default(),
             is_redundant: record.phase == Phase::Mirrored
                 && view.is_up(&record.primary)
                 && view.can_take_over(),
+            is_converting: record.is_new && record.source.is_some(),
+            size_problem: growth::obstacle(view).unwrap_or_default(),
+            destination: record.destination.as_ref().map(|it| it.machine.clone()).unwrap_or_default(),
         }
     }
 

@@ -22,6 +22,7 @@ mod reserved;
 mod task;
 pub mod volumes;
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::pin::Pin;
@@ -88,6 +89,8 @@ struct Agent {
     config: Config,
     ttl: Duration,
     machine_lease: watch::Receiver<Option<Arc<LeaseKeeper>>>,
+    /// The names of the replicated volumes whose tasks get no connections.
+    stalled: watch::Receiver<BTreeSet<String>>,
     engine: Engine,
     /// Whether the engine's event stream is broken.
     engine_down: watch::Sender<bool>,
@@ -152,9 +155,23 @@ pub async fn run_with_lease(
     provider: ImageProvider,
     machine_lease: watch::Receiver<Option<Arc<LeaseKeeper>>>,
 ) {
+    run_with_stalls(config, client, ttl, provider, machine_lease, watch::channel(BTreeSet::new()).1).await;
+}
+
+/// Runs the agent like [`run_with_lease`]. The machine's load balancers leave out the tasks that mount a `stalled`
+/// volume, because those could answer from their caches after the volume's other copy has taken over.
+pub async fn run_with_stalls(
+    config: Config,
+    client: kv_client::Client,
+    ttl: Duration,
+    provider: ImageProvider,
+    machine_lease: watch::Receiver<Option<Arc<LeaseKeeper>>>,
+    stalled: watch::Receiver<BTreeSet<String>>,
+) {
     let agent = Arc::new(Agent {
         ttl,
         machine_lease,
+        stalled,
         engine: Engine::new(&config.engine_socket),
         engine_down: watch::Sender::default(),
         placed_changed: Notify::new(),

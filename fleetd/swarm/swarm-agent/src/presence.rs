@@ -4,7 +4,7 @@
 //! The lease does not depend on the engine, because containers keep running without the engine and must not be
 //! replaced. Two more records are published beside the description. The first holds the node's problems from `docker
 //! info`, so that `docker node inspect` can show them. The second tells the schedulers what plain containers have
-//! reserved.
+//! reserved. A machine that can hold copies of replicated volumes also says how much room it has for them.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -30,6 +30,16 @@ const REFRESH: Duration = Duration::from_secs(30);
 const RECHECK: Duration = Duration::from_secs(2);
 /// How long the agent waits for the machine's lease. The previous lease lasts at least 3.75 s after it was dropped.
 const LEASE_WAIT: Duration = Duration::from_secs(1);
+
+/// How many leading bits of the free space are published. The rest would change with every line of a log.
+const ROOM_BITS: u32 = 6;
+
+/// What is published beside the description, and read at the same time.
+#[derive(Clone, Default, PartialEq)]
+struct Notes {
+    problem: String,
+    room: Option<u64>,
+}
 
 /// The part of `docker info` that describes a node.
 #[derive(Default, Deserialize)]
@@ -71,11 +81,11 @@ pub(crate) async fn keep(agent: &Agent, client: &Client) {
     let (total, totals) = watch::channel(counted.ok().and_then(Result::ok).unwrap_or_default());
     // Use the description that the previous agent announced until the engine answers.
     let (latest, changes) = watch::channel(previous);
-    let problem = watch::Sender::default();
+    let notes = watch::Sender::default();
     tokio::join!(
-        describe(agent, latest, &problem),
+        describe(agent, latest, &notes),
         reserved::follow(agent, total),
-        announce(agent, client, changes, problem.subscribe(), totals)
+        announce(agent, client, changes, notes.subscribe(), totals)
     );
 }
 
@@ -83,16 +93,16 @@ pub(crate) async fn stored(machine: &str, client: &Client) -> kv_client::Result<
     Ok(client.get(keys::presence(machine)).await?.and_then(|pair| serde_json::from_slice(&pair.value).ok()))
 }
 
-async fn describe(agent: &Agent, latest: watch::Sender<Option<Presence>>, problem: &watch::Sender<String>) {
+async fn describe(agent: &Agent, latest: watch::Sender<Option<Presence>>, notes: &watch::Sender<Notes>) {
     let mut engine = agent.engine_down.subscribe();
     loop {
         let Ok(info) = agent.engine.client.json::<Info>(&engine_client::Request::get("/info")).await else {
             sleep(RETRY).await;
             continue;
         };
-        let found = info.problem();
-        let pause = if found.is_empty() { REFRESH } else { RECHECK };
-        problem.send_if_modified(|known| std::mem::replace(known, found) != *known);
+        let found = Notes { problem: info.problem(), room: room() };
+        let pause = if found.problem.is_empty() { REFRESH } else { RECHECK };
+        notes.send_if_modified(|known| std::mem::replace(known, found) != *known);
         let presence = Presence {
             description: info.into_description(),
             addr: agent.config.address.to_string(),
@@ -105,11 +115,21 @@ async fn describe(agent: &Agent, latest: watch::Sender<Option<Presence>>, proble
     }
 }
 
+/// Returns the bytes that copies of replicated volumes may take, rounded down.
+fn room() -> Option<u64> {
+    if !drbd_device::is_available() {
+        return None;
+    }
+    let bytes = drbd_device::backing::room("/var/lib".as_ref()).ok()?;
+    let dropped = (u64::BITS - bytes.leading_zeros()).saturating_sub(ROOM_BITS);
+    Some(bytes >> dropped << dropped)
+}
+
 async fn announce(
     agent: &Agent,
     client: &Client,
     mut changes: watch::Receiver<Option<Presence>>,
-    mut problems: watch::Receiver<String>,
+    mut all_notes: watch::Receiver<Notes>,
     mut totals: watch::Receiver<Reservation>,
 ) {
     let mut engine = agent.engine_down.subscribe();
@@ -121,10 +141,10 @@ async fn announce(
         while !lease.is_lost() {
             let engine_down = *engine.borrow_and_update();
             let presence = changes.borrow_and_update().clone().map(|it| Presence { engine_down, ..it });
-            let problem = problems.borrow_and_update().clone();
+            let notes = all_notes.borrow_and_update().clone();
             let total = *totals.borrow_and_update();
             if let Some(presence) = presence
-                && let Err(error) = publish(agent, client, &presence, problem, total, lease.id()).await
+                && let Err(error) = publish(agent, client, &presence, notes, total, lease.id()).await
             {
                 tracing::debug!(%error, "could not announce the node");
                 sleep(retries.pause()).await;
@@ -136,7 +156,7 @@ async fn announce(
                 _ = lease.lost() => {}
                 _ = changes.changed() => {}
                 _ = engine.changed() => {}
-                _ = problems.changed() => {}
+                _ = all_notes.changed() => {}
                 _ = totals.changed() => {}
                 // The store may have been restored.
                 _ = resumed.changed() => {}
@@ -173,7 +193,7 @@ async fn publish(
     agent: &Agent,
     client: &Client,
     presence: &Presence,
-    problem: String,
+    Notes { problem, room }: Notes,
     total: Reservation,
     lease: i64,
 ) -> kv_client::Result<()> {
@@ -188,7 +208,9 @@ async fn publish(
         op::put_leased(key, encode(&total), lease)
     };
     let presence = op::put_leased(keys::presence(machine), encode(presence), lease);
-    client.txn(Txn::new().then([presence, problem, containers])).await.map(drop)
+    let room =
+        room.map(|bytes| op::put_leased(format!("{}room", keys::written_by(machine)), encode(&bytes), lease));
+    client.txn(Txn::new().then([presence, problem, containers]).then(room)).await.map(drop)
 }
 
 impl Info {
@@ -207,6 +229,7 @@ impl Info {
             plugins.extend(names.into_iter().flatten().map(|name| Plugin { kind: kind.clone(), name }));
         }
         plugins.push(swarm_api::settings::plugin());
+        plugins.extend(drbd_device::is_available().then(swarm_core::volumes::replication_plugin));
         plugins.sort_by(|one, other| (&one.kind, &one.name).cmp(&(&other.kind, &other.name)));
         plugins.dedup();
         let labels = self.labels.iter().flatten().filter_map(|label| label.split_once('='));

@@ -124,6 +124,7 @@ pub(crate) fn data_write(change: &DataChange) -> Option<Write> {
     Some(match change {
         DataChange::Volume(id, value) => Write::new(format!("{}{id}", keys::VOLUMES), value),
         DataChange::Forgotten(id, value) => Write::new(format!("{STATE}{FORGOTTEN}{id}"), value),
+        DataChange::Replicated(id, value) => Write::new(format!("{}{id}", keys::REPLICATED), value),
         DataChange::Home(slot, value) => Write::new(format!("{STATE}{HOMES}{slot}"), value),
         _ => return None,
     })
@@ -144,7 +145,13 @@ pub(crate) fn absorb_data(entry: &Entry, homes: &mut Homes, catalog: &mut Catalo
         ["kubernetes-volume", name] => entry.apply_to(&mut catalog.kubernetes, name),
         ["forgotten", id] => entry.apply_to(&mut catalog.forgotten, id),
         ["mesh", "volume", id] => entry.apply_to(&mut catalog.volumes, id),
+        ["mesh", "replicated", id] => entry.apply_to(&mut catalog.replicated, id),
         ["machine", ..] if is_oversized(entry) => {}
+        ["machine", machine, "copy", id] => {
+            entry.apply_to(catalog.copies.entry(id.to_owned()).or_default(), machine);
+            catalog.copies.retain(|_, reports| !reports.is_empty());
+        }
+        ["machine", machine, "room"] => entry.apply_to(&mut catalog.room, machine),
         ["machine", machine, "volumes"] => entry.apply_to(&mut catalog.inventories, machine),
         ["machine", machine, "transfer", id] => set(&mut catalog.transfers, [machine, id], entry),
         ["machine", machine, "backup", id] => set(&mut catalog.backups, [machine, id], entry),

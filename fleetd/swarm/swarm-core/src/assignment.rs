@@ -47,6 +47,7 @@ pub(crate) fn container(state: &State, task: &TaskRecord) -> Result<ContainerSpe
 fn unexpanded(task: &TaskRecord) -> ContainerSpec {
     let mut container = task.spec.container_spec.clone().unwrap_or_default();
     container.stop_grace_period.get_or_insert(defaults::STOP_GRACE_PERIOD);
+    crate::volumes::replicated::use_devices(&mut container);
     container.env.extend(resource_variables(task));
     let labels = [
         ("task", String::new()),

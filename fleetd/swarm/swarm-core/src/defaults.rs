@@ -51,6 +51,7 @@ pub(crate) fn fingerprint(spec: &ServiceSpec) -> String {
     let container = template.container_spec.get_or_insert_default();
     container.privileges.get_or_insert_default();
     container.mounts.sort_by(|a, b| a.target.cmp(&b.target));
+    container.mounts.iter_mut().for_each(crate::volumes::replicated::drop_size);
     let mut endpoint = spec.endpoint_spec.clone().unwrap_or_default();
     endpoint.ports.sort_by_key(|port| (port.published_port, port.target_port, port.protocol));
     let json = serde_json::to_vec(&(template, endpoint)).expect("specs have only text as map keys");

@@ -17,6 +17,9 @@
 //! | `state/mesh/volume/ID` | `swarm_api::volumes::Volume` | API, leader | read |
 //! | `state/kubernetes-volume/NAME` | `swarm_api::volumes::KubernetesVolume` | a manager's kubed | |
 //! | `state/machine/M/{volumes,transfer/ID,backup/ID}` | `Inventory`, `TransferReport`, `BackupReport` | M | read and write its own |
+//! | `state/mesh/replicated/ID` | `replication_core::Record` | API, leader | read |
+//! | `state/machine/M/copy/ID` | `replication_core::Report` | M | read and write its own |
+//! | `state/machine/M/room` | the bytes that M can spare for copies | M | read and write its own |
 //! | `state/mesh/key/M` | a copy of that key, while M is a node | leader | read |
 //!
 //! Managers keep `state/` in memory; the content of secrets is outside it.
@@ -35,6 +38,8 @@ pub const PASS: &str = "/_rmachine/swarm/state/pass";
 pub const MESH: &str = "/_rmachine/swarm/state/mesh/";
 /// The prefix of the volumes' records, which is followed by a volume's id.
 pub const VOLUMES: &str = "/_rmachine/swarm/state/mesh/volume/";
+/// The prefix of the records of replicated volumes, which is followed by a volume's id.
+pub const REPLICATED: &str = "/_rmachine/swarm/state/mesh/replicated/";
 /// The prefix of the records of pushed images, `NAME@ARCHITECTURE`. It is outside [`ROOT`].
 pub const IMAGES: &str = "/_rmachine/images/";
 /// The key with which an administrator sets how long an unused image is kept, such as `48h`.
@@ -121,4 +126,9 @@ pub fn transfer_report(machine: &str, volume: &str) -> String {
 /// Returns the key of a machine's report about the backups of a volume.
 pub fn backup_report(machine: &str, volume: &str) -> String {
     format!("{}backup/{volume}", written_by(machine))
+}
+
+/// Returns the key of a machine's report about its copy of a replicated volume.
+pub fn copy_report(machine: &str, volume: &str) -> String {
+    format!("{}copy/{volume}", written_by(machine))
 }

@@ -2,6 +2,7 @@
 //! the metrics all use this crate, so that they agree. It does no I/O, and takes the time as an argument.
 
 mod metrics;
+mod replicated;
 #[cfg(test)]
 mod tests;
 
@@ -19,6 +20,12 @@ pub struct Listing {
     pub volumes: Vec<VolumeStatus>,
     #[serde(default)]
     pub uploads: Uploads,
+    /// The copies of those volumes that are replicated.
+    #[serde(default)]
+    pub replicated: Vec<replication_core::Summary>,
+    /// What decides whether the machines can hold copies. Managers up to 0.5.0 list none.
+    #[serde(default)]
+    machines: replication_core::Cluster,
 }
 
 /// Whether a cluster backs up its volumes.
@@ -46,7 +53,7 @@ pub struct Problem {
     pub remedy: String,
 }
 
-/// The kinds of [`Problem`], the most serious first.
+/// The kinds of [`Problem`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum ProblemKind {
@@ -54,13 +61,19 @@ pub enum ProblemKind {
     Duplicate,
     Transfer,
     Backup,
+    /// The services of a replicated volume cannot start.
+    Waiting,
+    /// A volume has fewer current copies than it should have.
+    Copies,
+    /// A replicated volume does not get the size that its labels ask for.
+    Size,
 }
 
 impl Listing {
     /// Creates a listing from its parts.
     #[must_use]
     pub fn new(volumes: Vec<VolumeStatus>, uploads: Uploads) -> Self {
-        Self { volumes, uploads }
+        Self { volumes, uploads, ..Self::default() }
     }
 
     /// Returns the shortest word that identifies a volume in a command: `NAME`, `NAME@MACHINE` or its id.
@@ -88,7 +101,7 @@ impl Listing {
             format!("`rmachine volume {verb} {}{rest}{flag}`", self.reference(volume))
         };
         let command = |verb: &str, rest: &str| command_for(volume, verb, rest);
-        let mut problems = Vec::new();
+        let mut problems = self.problems_of_copies(volume, cluster);
         let mut add = |kind, reason, remedy| problems.push(Problem { kind, reason, remedy });
         let loss = loss(status);
         if let Some(reason) = loss.clone() {

@@ -219,7 +219,27 @@ fn plan(context: &Context, machines: &[(&Machine, Kind<'_>)]) -> Result<Plan, Fa
     let outage = Outage { verb: "upgrade", absence: Absence::Brief, may_drain: true, keeps_memory: false };
     let mut plan = if restarting.is_empty() { Plan::default() } else { outage.plan(context, &restarting)?.0 };
     steps.into_iter().for_each(|step| plan.step(step));
+    if let Some(obstacle) =
+        machines.iter().find_map(|(machine, kind)| obstacle_of_copies(context, machine, kind))
+    {
+        plan.obstacle(obstacle);
+    }
     Ok(plan)
+}
+
+/// Objects to a release that would start the services of replicated volumes on empty local ones. A cluster that does not
+/// answer is no obstacle, since the older release may be meant to repair it.
+fn obstacle_of_copies(context: &Context, machine: &Machine, kind: &Kind<'_>) -> Option<Failure> {
+    let (Kind::Direct(target) | Kind::OwnDisk(target)) = kind else { return None };
+    if !comparison::predates_copies(&target.release.to_string()) {
+        return None;
+    }
+    let cluster = machine.record.host_options.cluster.as_ref()?;
+    let listing =
+        crate::volumes::Volumes::of(context, cluster).and_then(|it| it.list_if_supported()).ok()??;
+    let message =
+        format!("{} cannot run the replicated volume {}", target.release, listing.replicated.first()?.name);
+    Some(Failure::new(message).hint("convert each such volume to a local one first, by removing its labels"))
 }
 
 fn has_image(machine: &Machine, kind: &Kind<'_>) -> bool {

@@ -1,6 +1,7 @@
 //! `rmachine volume`: lists, moves, backs up and restores the volumes of a cluster's services.
 
 mod ls;
+mod replicated;
 mod restore;
 
 use std::process::ExitCode;
@@ -33,6 +34,8 @@ enum Action {
     Ls(ls::List),
     /// Move a volume, with its data and its services, to another machine
     Move(Move),
+    /// Continue a replicated volume with a copy that may lack writes
+    Promote(Promote),
     /// Back up a volume now
     Backup(Backup),
     /// List the backups of a volume, or all volumes that the bucket has
@@ -53,6 +56,17 @@ struct Move {
     /// Cancel the move that is under way
     #[arg(long)]
     cancel: bool,
+}
+
+#[derive(Debug, Args)]
+struct Promote {
+    /// Replicated volume whose current copy is out of reach
+    volume: String,
+    /// Machine that has the copy to continue with
+    machine: String,
+    /// The volume's name again, instead of typing it at the prompt
+    #[arg(long, value_name = "VOLUME")]
+    destroy_volume: Option<String>,
 }
 
 #[derive(Debug, Args)]
@@ -78,7 +92,13 @@ pub(crate) fn run(context: &Context, args: &VolumeArgs) -> Result<ExitCode, Fail
     moved::follow_cluster(context, &cluster);
     let volumes = &Volumes::of(context, &cluster)?;
     let listing = &volumes.list()?;
+    if let Some(outcome) = replicated::run(volumes, listing, &args.action) {
+        return outcome.map(|()| ExitCode::SUCCESS);
+    }
     match &args.action {
+        Action::Promote(args) => {
+            Err(Failure::new(format!("cluster `{cluster}` has no replicated volume `{}`", args.volume)))
+        }
         Action::Ls(args) => ls::run(volumes, listing, args),
         Action::Move(args) => start_move(volumes, named(volumes, listing, &args.volume)?, args),
         Action::Backup(args) => backup::take(
@@ -162,8 +182,27 @@ fn remove(volumes: &Volumes<'_>, status: &VolumeStatus, args: &Remove) -> Result
     if !volume.users.is_empty() {
         eprintln!("WARNING: These services start with an empty volume: {}", volumes::users(volume));
     }
-    let typed = match &args.destroy_volume {
-        Some(word) => word.clone(),
+    confirm_name(name, args.destroy_volume.as_deref(), |word| select::is_named(volume, word))?;
+    volumes.forget(&volume.id)?;
+    eprintln!("Forgot {name}; its backups stay in the bucket");
+    if status.condition == Condition::Available && volume.users.is_empty() {
+        let command = match volume.persistent_volume() {
+            Some(directory) => format!("sudo rm -r /var/lib/kubernetes/volumes/{directory}"),
+            None => format!("docker volume rm {name}"),
+        };
+        eprintln!("hint: `rmachine ssh {machine} {command}` deletes its files");
+    }
+    Ok(())
+}
+
+/// Fails unless the user has named the volume a second time, in `confirmation` or at the prompt.
+fn confirm_name(
+    name: &str,
+    confirmation: Option<&str>,
+    is_named: impl Fn(&str) -> bool,
+) -> Result<(), Failure> {
+    let typed = match confirmation {
+        Some(word) => word.to_owned(),
         None => {
             eprint!("Type the volume's name to go ahead: ");
             let mut line = String::new();
@@ -173,18 +212,9 @@ fn remove(volumes: &Volumes<'_>, status: &VolumeStatus, args: &Remove) -> Result
             line.trim().to_owned()
         }
     };
-    if !select::is_named(volume, &typed) {
+    if !is_named(&typed) {
         return Err(Failure::new(format!("volume {name} is unchanged, because its name was not confirmed"))
             .hint(format!("in a script, add `--destroy-volume {name}`")));
-    }
-    volumes.forget(&volume.id)?;
-    eprintln!("Forgot {name}; its backups stay in the bucket");
-    if status.condition == Condition::Available && volume.users.is_empty() {
-        let command = match volume.persistent_volume() {
-            Some(directory) => format!("sudo rm -r /var/lib/kubernetes/volumes/{directory}"),
-            None => format!("docker volume rm {name}"),
-        };
-        eprintln!("hint: `rmachine ssh {machine} {command}` deletes its files");
     }
     Ok(())
 }

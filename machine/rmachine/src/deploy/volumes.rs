@@ -9,6 +9,7 @@ use machine_control::failure::{self, Failure};
 use machine_control::machine::Machine;
 use machine_types::MachineName;
 use swarm_api::volumes::Volume;
+use volume_health::Listing;
 
 use super::forecast::{Change, Effect};
 use super::observed::Observed;
@@ -28,7 +29,9 @@ pub(super) fn effects(
     change.deploy(deployment);
     let leaving = if prune { &mut change.replaced } else { &mut change.surplus };
     leaving.extend(plan.surplus.iter().cloned());
-    let records = records(swarm.context, swarm.cluster)?;
+    let listing = Volumes::of(swarm.context, swarm.cluster)?.list_if_supported()?.unwrap_or_default();
+    check_copies(deployment, &listing)?;
+    let records = Vec::from_iter(listing.volumes.into_iter().map(|status| status.volume));
     change.observe(&observed.services, &records);
     let mut existing = BTreeSet::new();
     if change.new_uses().next().is_some() {
@@ -42,6 +45,22 @@ pub(super) fn effects(
         effects.extend(anonymous_of(&records, &plan.surplus));
     }
     Ok(effects)
+}
+
+/// Fails if the cluster cannot provide a replicated volume, or its new size.
+fn check_copies(deployment: &Deployment, listing: &Listing) -> Result<(), Failure> {
+    let specs = deployment.services.iter().map(|service| &service.spec["TaskTemplate"]["ContainerSpec"]);
+    for mount in specs.filter_map(|container| container["Mounts"].as_array()).flatten() {
+        let labels = serde_json::from_value(mount["VolumeOptions"]["Labels"].clone()).unwrap_or_default();
+        // The check of the spec reports labels that are not valid.
+        if let Ok(Some(size)) = replication_core::labels::size(&labels)
+            && let Some(objection) =
+                listing.objection_to_copies(mount["Source"].as_str().unwrap_or_default(), size)
+        {
+            return Err(Failure::new(objection).hint("nothing was changed"));
+        }
+    }
+    Ok(())
 }
 
 /// Returns the records of a cluster's volumes. Managers of releases up to 0.5.0 have none.

@@ -393,6 +393,7 @@ pub(crate) const EXAMPLES: &[(&str, &str)] = &[
         "rmachine volume move shop_pgdata b
          rmachine volume move shop_pgdata --cancel",
     ),
+    ("volume promote", "rmachine volume promote shop_pgdata b"),
     (
         "volume restore",
         "rmachine volume restore shop_pgdata

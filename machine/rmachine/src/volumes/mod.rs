@@ -74,6 +74,12 @@ impl<'a> Volumes<'a> {
         self.call(Method::POST, &format!("/volumes/{id}/move"), &json!(request), CHANGE_TIMEOUT)
     }
 
+    /// Continues a replicated volume with its copy on this machine, although it may be stale.
+    pub(crate) fn promote(&self, id: &str, machine: &str) -> Result<(), Failure> {
+        let path = format!("/volumes/{id}/promote");
+        self.call::<Value>(Method::POST, &path, &json!({ "to": machine }), CHANGE_TIMEOUT).map(drop)
+    }
+
     /// Starts a restore, and returns the volumes that it fills.
     pub(crate) fn start_restore(&self, id: &str, request: &RestoreRequest) -> Result<Vec<Volume>, Failure> {
         self.call(Method::POST, &format!("/volumes/{id}/restore"), &json!(request), CHANGE_TIMEOUT)

@@ -92,24 +92,24 @@ fn a_capture_finds_no_plain_text_before_or_after_a_rotation() -> Result<()> {
 }
 
 /// A pcap file of all frames between a machine and the switch.
-struct Capture {
+pub(super) struct Capture {
     file: PathBuf,
 }
 
 impl Capture {
-    fn start(here: &Workstation, machine: &str) -> Result<Self> {
+    pub(super) fn start(here: &Workstation, machine: &str) -> Result<Self> {
         let file = here.machine_dir(machine).join("capture.pcap");
         let filter = json!({ "qom-type": "filter-dump", "id": "capture", "netdev": "net1", "file": file });
         here.qmp(machine, "object-add", &filter)?;
         Ok(Self { file })
     }
 
-    fn contains(&self, word: &str) -> Result<bool> {
+    pub(super) fn contains(&self, word: &str) -> Result<bool> {
         Ok(std::fs::read(&self.file)?.windows(word.len()).any(|bytes| bytes == word.as_bytes()))
     }
 
     /// The IPv4 packets.
-    fn packets(&self) -> Result<Vec<Vec<u8>>> {
+    pub(super) fn packets(&self) -> Result<Vec<Vec<u8>>> {
         let file = std::fs::read(&self.file)?;
         let mut rest = file.get(24..).unwrap_or_default();
         let mut packets = Vec::new();

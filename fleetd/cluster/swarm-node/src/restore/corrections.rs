@@ -14,7 +14,9 @@ use kv_snapshot::Snapshot;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
-use super::keys::{self, FORGOTTEN_VOLUMES, HOMES, MACHINE_REPORTS, MEMBERS, NODES, REVOKED, Rule, VOLUMES};
+use super::keys::{
+    self, FORGOTTEN_VOLUMES, HOMES, MACHINE_REPORTS, MEMBERS, NODES, REPLICATED, REVOKED, Rule, VOLUMES,
+};
 use super::{Origin, Testimony};
 use crate::cluster::{MANAGERS, RECORD, ROLES, ROOTS};
 use crate::record::Record;
@@ -218,20 +220,23 @@ impl Admissions {
 
     /// Keeps what the present store says about volumes. They are not restored with the store, so they are still there.
     fn keep_volumes(&mut self, stored: &Self) {
-        let is_inventory = |key: &&str| key.split_once('/').is_some_and(|(_, record)| record == "volumes");
+        let is_inventory = |key: &&str| {
+            key.split_once('/').is_some_and(|(_, record)| record == "volumes" || record.starts_with("copy/"))
+        };
         for key in stored.below(MACHINE_REPORTS).filter(is_inventory) {
             self.copy(stored, &format!("{MACHINE_REPORTS}{key}"));
         }
         // A volume that was removed since the backup keeps its record, so that its services wait instead of starting
         // empty, unless another volume has its name now.
         let name = |text: &str| serde_json::from_str::<Value>(text).ok().map(|volume| volume["name"].clone());
-        let present = stored.entries.iter().filter(|(key, _)| key.starts_with(VOLUMES));
+        let present =
+            stored.entries.iter().filter(|(key, _)| key.starts_with(VOLUMES) || key.starts_with(REPLICATED));
         let names: Vec<_> = present.filter_map(|(_, text)| name(text)).collect();
-        self.entries.retain(|key, text| match key.strip_prefix(VOLUMES) {
-            Some(id) => {
-                !stored.has(FORGOTTEN_VOLUMES, id) && name(text).is_none_or(|it| !names.contains(&it))
-            }
-            None => !key.starts_with(FORGOTTEN_VOLUMES),
+        let is_name_free = |text: &str| name(text).is_none_or(|it| !names.contains(&it));
+        self.entries.retain(|key, text| match (key.strip_prefix(VOLUMES), key.strip_prefix(REPLICATED)) {
+            (Some(id), _) => !stored.has(FORGOTTEN_VOLUMES, id) && is_name_free(text),
+            (_, Some(id)) => stored.has(REPLICATED, id) || is_name_free(text),
+            (None, None) => !key.starts_with(FORGOTTEN_VOLUMES),
         });
         for prefix in [HOMES, VOLUMES, FORGOTTEN_VOLUMES] {
             stored.below(prefix).for_each(|name| self.copy(stored, &format!("{prefix}{name}")));

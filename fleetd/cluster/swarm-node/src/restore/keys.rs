@@ -33,6 +33,7 @@ pub(super) const ONLY_WORKERS: &str = "/_coreos.com/fleet/join/only-worker/";
 pub(super) const NODES: &str = "/_rmachine/swarm/state/node/";
 pub(super) const HOMES: &str = "/_rmachine/swarm/state/home/";
 pub(super) const VOLUMES: &str = "/_rmachine/swarm/state/mesh/volume/";
+pub(super) const REPLICATED: &str = "/_rmachine/swarm/state/mesh/replicated/";
 pub(super) const FORGOTTEN_VOLUMES: &str = "/_rmachine/swarm/state/forgotten/";
 pub(super) const MACHINE_REPORTS: &str = "/_rmachine/swarm/state/machine/";
 const REGISTRATIONS: &str = "/_coreos.com/fleet/machine/";
@@ -70,6 +71,8 @@ pub(super) const TABLE: &[(&str, Rule)] = &[
     (HOMES, Rule::Backup),
     (VOLUMES, Rule::Backup),
     (FORGOTTEN_VOLUMES, Rule::Backup),
+    // An older record could call a stale copy current.
+    (REPLICATED, Rule::Both),
     (MACHINE_REPORTS, Rule::Backup),
     (SETTINGS, Rule::Backup),
     (backup_core::SETTINGS_KEY, Rule::Backup),

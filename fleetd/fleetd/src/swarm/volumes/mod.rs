@@ -7,13 +7,17 @@
 //! | `transfer` | performs and reports one step of a transfer |
 //! | `pull` | copies a volume from its machine |
 //! | `source` | serves a volume to the machine that receives it |
+//! | `data` | opens the files of a local or a replicated volume |
+//! | `reset` | resets this machine after it has lost a replicated volume |
 //! | `backups` | backs up this machine's volumes, and restores backups |
 //!
 //! The tests are in `tests/swarm-tests`.
 
 mod backups;
+mod data;
 mod pull;
 mod receiver;
+mod reset;
 mod source;
 mod transfer;
 

@@ -45,8 +45,9 @@ impl Node {
         let phase = permitted_phase(&volume, self.machine(), caller, transfer, step);
         let phase =
             phase.ok_or_else(|| status(403, format!("machine {caller} is not receiving the volume {id}")))?;
-        let directory = swarm_agent::volumes::data_directory(&self.membership.engine_socket(), &volume).await;
+        let directory = self.open_volume(&volume).await;
         let directory = directory.map_err(|error| match error {
+            EngineError::Status(StatusCode::SERVICE_UNAVAILABLE, message) => status(503, message),
             EngineError::Status(_, message) => status(HOPELESS, message),
             EngineError::Unavailable(_) => status(503, format!("{}: {error}", volume.hostname)),
         })?;
@@ -60,7 +61,7 @@ impl Node {
                 let sent = runtime.block_on(sender.send_timeout(Frame::data(chunk), SEND_TIMEOUT));
                 sent.map_err(|error| io::Error::other(error.to_string()))
             };
-            if let Err(error) = volume_copy::serve(&directory, &request, &Progress::default(), send) {
+            if let Err(error) = volume_copy::serve(directory.path(), &request, &Progress::default(), send) {
                 let error = &error as &dyn std::error::Error;
                 tracing::info!(volume = volume.name, error, "stopped sending a volume");
             }

@@ -11,9 +11,15 @@
 use std::collections::BTreeSet;
 use std::mem::take;
 
+use crate::agent::Content;
 use crate::{Device, Disk, Link};
 
 pub(super) type Blocks = BTreeSet<u32>;
+
+/// The size of every copy.
+pub(super) const SIZE: u64 = 1 << 30;
+/// The generation of the data in which all blocks are zeros.
+const ZEROS: u64 = u64::MAX;
 
 /// A copy and its metadata, which survive a power cut.
 #[derive(Clone, Debug, Default)]
@@ -56,6 +62,27 @@ pub(super) struct Drbd {
     pending: Blocks,
 }
 
+impl File {
+    pub(super) fn new(content: Content, uuid: u64) -> Self {
+        let zeros = Self { is_consistent: true, data: ZEROS, ..Self::default() };
+        match content {
+            Content::Unknown => Self::default(),
+            Content::Zeros => zeros,
+            Content::Filesystem => {
+                let blocks = Blocks::from([0]);
+                Self {
+                    bitmap: blocks.clone(),
+                    blocks,
+                    data: uuid,
+                    parent: ZEROS,
+                    history: [ZEROS].into(),
+                    ..zeros
+                }
+            }
+        }
+    }
+}
+
 impl Drbd {
     pub(super) fn attach(mut file: File) -> Self {
         let activity = take(&mut file.activity);
@@ -77,7 +104,15 @@ impl Drbd {
             Connection::Connected(..) => Link::Mirroring,
         };
         let File { data, parent, .. } = self.file;
-        Device { is_primary: self.is_primary, is_suspended: self.is_suspended, disk, link, data, parent }
+        Device {
+            is_primary: self.is_primary,
+            is_suspended: self.is_suspended,
+            disk,
+            link,
+            size: SIZE,
+            data,
+            parent,
+        }
     }
 
     pub(super) fn content(&self) -> Blocks {
@@ -90,10 +125,9 @@ impl Drbd {
         }
     }
 
-    pub(super) fn promote(&mut self, is_forced: bool, uuid: u64) {
-        assert!(self.file.is_consistent || is_forced, "an inconsistent copy is promoted");
+    pub(super) fn promote(&mut self, uuid: u64) {
+        assert!(self.file.is_consistent, "an inconsistent copy is promoted");
         assert_eq!(self.connection, Connection::StandAlone, "a connected copy is promoted");
-        self.file.is_consistent = true;
         self.file.was_primary = true;
         self.is_primary = true;
         self.is_unconfirmed = false;

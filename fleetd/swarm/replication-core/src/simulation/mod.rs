@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use rand::Rng;
 use world::{MACHINES, Violation, World, id};
 
-use crate::{Phase, requests, status};
+use crate::{Phase, moves, status};
 
 /// The steps in which a healthy cluster must reach any goal.
 const PATIENCE: usize = 5000;
@@ -31,9 +31,11 @@ enum Fault {
     /// A machine that is down is given up.
     Loss,
     Handover,
+    /// The volume is moved to the machine after the one that is named.
+    Move,
 }
 
-const FAULTS: [Fault; 12] = [
+const FAULTS: [Fault; 13] = [
     Fault::PowerCut,
     Fault::Partition,
     Fault::CutLink,
@@ -46,6 +48,7 @@ const FAULTS: [Fault; 12] = [
     Fault::FalseAlarm,
     Fault::Loss,
     Fault::Handover,
+    Fault::Move,
 ];
 
 fn seeds() -> impl Iterator<Item = u64> {
@@ -149,8 +152,9 @@ impl World {
             Fault::PowerCutOfAll => (0..MACHINES).for_each(|machine| self.cut_power(machine)),
             Fault::FalseAlarm => self.machine(machine).is_down = true,
             Fault::Loss => self.machine(machine).is_lost = self.machine(machine).is_down,
-            Fault::Handover => {
-                if let Ok(Some(record)) = requests::hand_over(self.view(), &id(secondary)) {
+            Fault::Handover | Fault::Move => {
+                let to = if fault == Fault::Move { (machine + 1) % MACHINES } else { secondary };
+                if let Ok(Some(record)) = moves::begin(self.view(), &id(to)) {
                     self.store(record);
                 }
             }
@@ -180,6 +184,7 @@ impl World {
             self.hosts[machine].drbd.as_ref().is_some_and(|it| it.device().link == crate::Link::Mirroring)
         };
         self.record().phase == Phase::Mirrored
+            && self.record().destination.is_none()
             && status::wait(self.view()).is_none()
             && self.members().into_iter().all(is_linked)
     }

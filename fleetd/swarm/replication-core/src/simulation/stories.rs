@@ -3,10 +3,13 @@
 use std::collections::BTreeSet;
 
 use super::Fault;
+use super::drbd::SIZE;
 use super::world::{World, id};
+use crate::agent::{Action, next_action};
+use crate::leader::{View, advance};
 use crate::requests::{self, RequestError};
 use crate::status::{self, CopyState};
-use crate::{Phase, Record, reset};
+use crate::{Phase, Record, moves, reset};
 
 /// The steps after which nothing more happens.
 const LONG: usize = 3000;
@@ -86,12 +89,50 @@ fn a_copy_on_a_failed_disk_is_rebuilt_elsewhere() {
 fn a_drain_hands_over_without_a_reset() {
     let mut world = World::mirrored(5);
     assert_eq!(requests::check_departure(world.view(), "0"), Ok(()));
-    assert_eq!(requests::hand_over(world.view(), "2"), Err(RequestError::NoCopy));
     world.inject(Fault::Drain, 0);
     world.run(LONG);
     world.expect_healed();
     assert_eq!((world.members(), &world.record().reset), ([1, 0], &None));
-    assert_eq!(requests::hand_over(world.view(), "0"), Err(RequestError::NotCurrent("m0".into())));
+    assert_eq!(moves::begin(world.view(), "0"), Err(RequestError::Unsuitable("m0".into(), "is drained")));
+}
+
+#[test]
+fn a_move_to_a_third_machine_ends_with_a_handover() {
+    let mut world = World::mirrored(10);
+    world.store(moves::begin(world.view(), "3").unwrap().unwrap());
+    world.expect_healed();
+    world.run(LONG);
+    assert_eq!((world.members(), &world.record().reset), ([3, 0], &None));
+    assert!(world.hosts[1].drbd.is_none(), "the former secondary stays");
+
+    world.store(moves::begin(world.view(), "2").unwrap().unwrap());
+    world.inject(Fault::PowerCut, 2);
+    world.run(LONG);
+    assert_eq!((world.members()[0], &world.record().destination), (3, &None));
+}
+
+#[test]
+fn a_volume_grows_only_after_both_machines_have_reserved_the_space() {
+    let world = World::mirrored(11);
+    let mut record = Record { wanted_size: 2 * SIZE, ..world.record().clone() };
+    let mut reports = world.view().reports.clone();
+    for machine in ["1", "0"] {
+        assert_eq!(advance(View::new(&record, &reports, &world.cluster)), None);
+        assert_eq!(
+            next_action(&record, machine, &reports[machine]),
+            Some(Action::Reserve { size: 2 * SIZE })
+        );
+        reports.get_mut(machine).unwrap().capacity = 2 * SIZE;
+        assert_eq!(next_action(&record, machine, &reports[machine]), None);
+    }
+    record = advance(View::new(&record, &reports, &world.cluster)).unwrap();
+    let mut primary = reports["0"].clone();
+    assert_eq!(next_action(&record, "1", &reports["1"]), None);
+    assert_eq!(next_action(&record, "0", &primary), Some(Action::GrowDevice { size: 2 * SIZE }));
+    primary.device.size = 2 * SIZE;
+    assert_eq!(next_action(&record, "0", &primary), Some(Action::GrowFilesystem { size: 2 * SIZE }));
+    primary.filesystem = 2 * SIZE;
+    assert_eq!(next_action(&record, "0", &primary), None);
 }
 
 #[test]
@@ -138,15 +179,15 @@ fn a_removed_volume_is_deleted_on_both_machines() {
 #[test]
 fn a_cluster_that_cannot_replicate_is_refused_with_the_reason() {
     let mut world = World::new(9, true);
-    world.machine(0).is_capable = false;
+    world.machine(3).is_capable = false;
     world.machine(1).free = Some(1 << 20);
-    assert_eq!(requests::check_cluster(&world.cluster, 1 << 30), Ok(()));
-    world.machine(3).is_draining = true;
+    assert_eq!(requests::check_cluster(&world.cluster, SIZE, None), Ok(()));
+    world.machine(0).is_draining = true;
     assert_eq!(
-        requests::check_cluster(&world.cluster, 1 << 30).unwrap_err().to_string(),
-        "needs two machines for its copies, but m0 lacks the kernel module drbd or a current host image, and m1 has \
-         too little free space, and m3 is drained"
+        requests::check_cluster(&world.cluster, SIZE, None).unwrap_err().to_string(),
+        "needs two machines for its copies, but m0 is drained, and m1 has too little free space, and m3 lacks the \
+         kernel module drbd or a current host image"
     );
     world.machine(0).is_manager = false;
-    assert_eq!(requests::check_cluster(&world.cluster, 1 << 30), Err(RequestError::TooFewManagers(2)));
+    assert_eq!(requests::check_cluster(&world.cluster, SIZE, None), Err(RequestError::TooFewManagers(2)));
 }

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 
-use super::drbd::{Blocks, Connection, Drbd, File};
+use super::drbd::{Blocks, Connection, Drbd, File, SIZE};
 use crate::agent::{Action, next_action};
 use crate::leader::{self, View};
 use crate::{Cluster, Endpoint, Machine, Record, Report, Reports, requests, reset, status};
@@ -49,7 +49,7 @@ pub(super) struct World {
     late_reports: Vec<(usize, Option<Report>)>,
     is_fenced: bool,
     pub(super) acknowledged: Blocks,
-    /// The machine that was promoted last.
+    /// The machine that was promoted last, or on which the volume was first opened to tasks.
     writer: usize,
     counter: u32,
     pub(super) violations: BTreeSet<Violation>,
@@ -70,7 +70,7 @@ impl World {
             ..Machine::default()
         };
         let cluster = (0..MACHINES).map(|index| (id(index), machine(index))).collect();
-        let record = requests::create(&cluster, "id".into(), "data", 1 << 30, &BTreeSet::new()).unwrap();
+        let record = requests::create(&cluster, "data", SIZE, None, &BTreeSet::new()).unwrap();
         Self {
             random: StdRng::seed_from_u64(seed),
             hosts: Default::default(),
@@ -80,7 +80,8 @@ impl World {
             reports: Reports::new(),
             late_reports: Vec::new(),
             is_fenced,
-            acknowledged: Blocks::new(),
+            // The first block stands for the filesystem.
+            acknowledged: Blocks::from([0]),
             writer: 0,
             counter: 1,
             violations: BTreeSet::new(),
@@ -108,6 +109,9 @@ impl World {
     pub(super) fn store(&mut self, record: Record) {
         let Record { generation, phase, primary, secondary, .. } = &record;
         self.log.push(format!("record {generation}: {phase:?} {} {}", primary.machine, secondary.machine));
+        if self.record().is_new && !record.is_new {
+            self.writer = primary.machine.parse().unwrap();
+        }
         self.records.push(record);
     }
 
@@ -216,6 +220,7 @@ impl World {
         let record = self.records[host.received].clone();
         host.own.generation = host.own.generation.max(record.generation);
         host.own.device = host.drbd.as_ref().map(Drbd::device).unwrap_or_default();
+        host.own.capacity = SIZE;
         host.own.endpoint = Some(Endpoint::new([192, 0, 2, 1].into(), id(machine)));
         let report = (host.own.copy != 0).then(|| host.own.clone());
         let action = next_action(&record, &id(machine), &host.own);
@@ -237,8 +242,8 @@ impl World {
         let host = &mut self.hosts[machine];
         let mut completed = Blocks::new();
         match (action, &mut host.drbd) {
-            (Action::Create { copy, .. }, _) => {
-                host.file = Some(File::default());
+            (Action::Create { copy, content }, _) => {
+                host.file = Some(File::new(content, unique));
                 host.own.copy = copy;
             }
             (Action::Attach, _) => {
@@ -265,15 +270,21 @@ impl World {
                 drbd.flush();
                 host.own.cut = record.link;
             }
-            (Action::Promote { is_forced }, Some(drbd)) => {
-                drbd.promote(is_forced, unique);
-                self.writer = machine;
-                if !drbd.content().is_superset(&self.acknowledged) {
-                    self.violations.insert(Violation::LostWrite);
+            (Action::Promote, Some(drbd)) => {
+                drbd.promote(unique);
+                // The first copy of a new volume may be replaced at any time, because no task uses it yet.
+                if !record.is_new {
+                    self.writer = machine;
+                    if !drbd.content().is_superset(&self.acknowledged) {
+                        self.violations.insert(Violation::LostWrite);
+                    }
                 }
             }
             (Action::Resume, Some(drbd)) => completed = drbd.resume(unique),
             (Action::Demote, Some(drbd)) => drbd.demote(),
+            (Action::Reserve { .. } | Action::GrowDevice { .. } | Action::GrowFilesystem { .. }, _) => {
+                panic!("the volume grows by itself")
+            }
             (_, None) => panic!("{action:?} needs a device"),
         }
         self.acknowledge(machine, completed);

@@ -114,13 +114,19 @@ async fn follow_engine(
     let mut lines = agent.engine.client.messages(&Request::get("/_node/attachments")).await?;
     let mut assignments = agent.assignments.subscribe();
     let mut ended = agent.reports.ended.subscribe();
+    let mut stalled = agent.stalled.clone();
     let mut latest: Option<Attachments> = lines.next().await?;
     while let Some(attachments) = &latest {
         let _ = timeout(BATCH, absorb(mesh)).await;
         if let Some(all @ KeyedMesh { mesh, .. }) = mesh.current() {
             requests.send_replace(view::attach_requests(mesh, attachments));
             let desired = assignments.borrow_and_update().as_ref().map(|assignments| {
-                let ended = &ended.borrow_and_update();
+                let stalled = stalled.borrow_and_update();
+                let is_stalled =
+                    |task: &&Assignment| task.container.mounts.iter().any(|it| stalled.contains(&it.source));
+                let mut ended = ended.borrow_and_update().clone();
+                ended.extend(assignments.tasks.values().filter(is_stalled).map(|task| task.task_id.clone()));
+                let ended = &ended;
                 view::View { machine: &agent.config.machine, mesh, assignments, attachments, ended }
                     .networks()
             });
@@ -133,6 +139,7 @@ async fn follow_engine(
             _ = mesh.next() => {}
             _ = assignments.changed() => {}
             _ = ended.changed() => {}
+            Ok(()) = stalled.changed() => {}
             () = sleep(REPAIR_INTERVAL), if incomplete => {}
             line = lines.next() => latest = line?,
         }

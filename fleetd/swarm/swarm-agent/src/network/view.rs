@@ -16,8 +16,8 @@ pub(super) struct View<'a> {
     pub(super) mesh: &'a Mesh,
     pub(super) assignments: &'a Assignments,
     pub(super) attachments: &'a Attachments,
-    /// The local tasks that have ended. They get no traffic whatever the store says, since the store may be
-    /// unreachable.
+    /// The local tasks that have ended, or whose volume is stalled. They get no traffic whatever the store says, since
+    /// the store may be unreachable.
     pub(super) ended: &'a BTreeSet<String>,
 }
 

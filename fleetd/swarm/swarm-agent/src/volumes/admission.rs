@@ -8,7 +8,7 @@ use swarm_api::volumes::{Origin, Phase, Volume};
 use swarm_api::{Labels, Mount, MountType};
 
 use super::Errors;
-use super::plan::{View, mark, phase};
+use super::plan::{View, is_device, mark, phase};
 
 pub(super) const SERVICE_LABEL: &str = "com.docker.swarm.service.name";
 const STACK_LABEL: &str = "com.docker.stack.namespace";
@@ -43,7 +43,11 @@ pub(super) fn judge(view: &View<'_>, errors: &Errors, task: &Assignment, moment:
         };
         of_record.or_else(|| dropped_options(mount, held?))
     };
-    named_mounts(task).find_map(objection).unwrap_or(Verdict::Admit)
+    // A replicated volume has a record of this kind only during a conversion, and its device protects it.
+    named_mounts(task)
+        .filter(|mount| !options(mount).is_some_and(is_device))
+        .find_map(objection)
+        .unwrap_or(Verdict::Admit)
 }
 
 fn objection_of_record(

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use engine_node_api::volumes::{Change, Claim, Held, Holdings, Mark};
+use swarm_api::Labels;
 use swarm_api::volumes::{KUBERNETES_PREFIX, Origin, Phase, Transfer, Volume};
 
 use super::Records;
@@ -25,6 +26,11 @@ impl View<'_> {
 
 pub(super) fn mark(volume: &Volume) -> Mark {
     Mark::new(&volume.id, volume.generation)
+}
+
+/// Whether a volume's driver options name the device of a replicated volume.
+pub(super) fn is_device(options: &Labels) -> bool {
+    options.get("device").is_some_and(|device| device.starts_with(replication_core::DEVICES))
 }
 
 pub(super) fn phase(volume: &Volume) -> Option<Phase> {
@@ -79,6 +85,10 @@ fn take_over(view: &View<'_>, volume: &Volume) -> Option<Change> {
         });
     }
     match &held?.claim {
+        // The entry is left over from a replicated volume of this name.
+        None if volume.origin == Origin::New && is_device(&held?.options) => {
+            Some(Change::SetOptions { name, options: Labels::new() })
+        }
         None if matches!(volume.origin, Origin::New | Origin::Adopted) => Some(Change::Claim { name, claim }),
         // The leader does not take an unknown id from a worker.
         Some(old) if volume.origin == Origin::Adopted && !view.records.contains_key(&old.mark.id) => {

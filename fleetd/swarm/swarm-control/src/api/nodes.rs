@@ -78,6 +78,16 @@ pub(super) async fn remove(control: &Control, call: &Call, term: &str) -> Result
         if control.read(check).await? != machine {
             return Err(ApiError::not_found("node", term));
         }
+        let last_copies = control.last_copies().await?.remove(&machine).unwrap_or_default();
+        if let Some(volume) = last_copies.first()
+            && !call.query.flag("force")
+        {
+            return Err(ApiError::precondition(format!(
+                "node {term} has the last current copy of the volume {}: start the node, and wait until `rmachine \
+                 volume ls` shows two current copies, or give up that copy with --force",
+                volume.name
+            )));
+        }
         control.host.before_removal(&machine).await?;
         control.forget_node(&machine).await
     };

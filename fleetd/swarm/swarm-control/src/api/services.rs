@@ -47,6 +47,7 @@ pub(super) async fn create(control: &Control, call: &Call) -> Result<Response> {
     let mut spec = call.body::<ServiceSpec>()?;
     let auth = call.registry_auth().unwrap_or_default();
     crate::autoscale::check_labels(&spec)?;
+    control.check_copies(&spec)?;
     let pushed = builds::of(control, &spec).await?;
     images::pin(&mut spec, None, &pushed, false);
     control
@@ -59,6 +60,9 @@ pub(super) async fn update(control: &Control, call: &Call, term: &str) -> Result
     let spec = call.body::<ServiceSpec>()?;
     let version = call.version("service")?;
     crate::autoscale::check_labels(&spec)?;
+    if call.query.text("rollback") != "previous" {
+        control.check_copies(&spec)?;
+    }
     let pushed = builds::of(control, &spec).await?;
     // `docker service update` always says where the credentials come from, and `docker service scale` never does.
     let is_service_update = call.registry_auth().is_some() || !call.query.text("registryAuthFrom").is_empty();

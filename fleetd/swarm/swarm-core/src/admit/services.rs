@@ -62,13 +62,18 @@ pub fn update(
 /// that networks keep their names.
 pub fn normalised(mut spec: ServiceSpec) -> Result<ServiceSpec> {
     spec.labels = volumes::user_labels(&spec);
+    refuse(volumes::replicated::objection_to_spec(&spec))?;
     spec::normalise(&mut spec)?;
     check_order(&spec)?;
     Ok(spec)
 }
 
 fn check_order(spec: &ServiceSpec) -> Result<()> {
-    volumes::objection_to_order(spec).map_or(Ok(()), |objection| Err(ApiError::bad_request(objection)))
+    refuse(volumes::objection_to_order(spec))
+}
+
+fn refuse(objection: Option<String>) -> Result<()> {
+    objection.map_or(Ok(()), |objection| Err(ApiError::bad_request(objection)))
 }
 
 fn next_generation(
@@ -126,7 +131,9 @@ fn complete(state: &State, mut service: ServiceRecord) -> Result<ServiceRecord> 
             &mut spec.task_template.networks
         },
     )?;
+    refuse(volumes::replicated::objection_to_spec(spec))?;
     spec::normalise(spec)?;
+    refuse(volumes::replicated::objection_in_swarm(state, spec))?;
     files::check_references(state, &spec.task_template)?;
     service.fingerprint = defaults::fingerprint(spec);
     service.endpoint = endpoint::allocate(state, &service)?;

@@ -64,6 +64,20 @@ impl Absences {
         }
         given_up
     }
+
+    /// Returns the nodes whose copies of replicated volumes should be rebuilt elsewhere. A rebuild copies everything, so
+    /// a node always gets the time for a restart.
+    pub(super) fn lost_holders(&self, pass: &mut Pass<'_>) -> BTreeSet<String> {
+        let mut lost = BTreeSet::new();
+        for (machine, since) in &self.since {
+            let is_down =
+                pass.state.is_down(machine) && volumes::replicated::is_holder(&pass.volumes, machine);
+            if is_down && pass.has_reached(*since + STOPPED_GRACE) {
+                lost.insert(machine.clone());
+            }
+        }
+        lost
+    }
 }
 
 /// Returns where a task's data lets it run, or `None` if it has no data.
@@ -101,6 +115,9 @@ pub(super) fn stop_for_volumes(pass: &mut Pass<'_>, draft: &mut Draft<'_>) {
     if let Some(is_held) = volumes::is_held_by_transfer(state, &pass.volumes) {
         held.extend(draft.tasks().filter(|task| is_held(task)).map(|task| task.id.clone()));
     }
+    let deposed =
+        draft.tasks().filter(|task| task.is_live() && volumes::replicated::must_stop(&pass.volumes, task));
+    held.extend(deposed.map(|task| task.id.clone()));
     if held.is_empty() {
         return;
     }

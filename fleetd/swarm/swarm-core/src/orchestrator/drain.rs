@@ -10,6 +10,7 @@ use swarm_api::{Availability, Nanos, SECOND, TaskState, Timestamp, UpdateOrder};
 
 use super::draft::{Draft, Slots, Task, current};
 use super::{Pass, affinity, restart};
+use crate::volumes::replicated;
 use crate::{Mode, ServiceRecord, State, TaskRecord, Trial, defaults};
 
 /// How long a service's drain may go without progress. After this time, all remaining replicas are moved together, so
@@ -55,7 +56,8 @@ impl Drains {
             let Some(service) = state.services.get(*id) else { continue };
             for tasks in slots.values_mut() {
                 let Some((index, machine)) = drained_task(state, tasks) else { continue };
-                if !self.moves.values().any(|it| it.from.contains(machine)) {
+                let runs_on = replicated::awaits_handover(state, &pass.volumes, &tasks[index]);
+                if !runs_on && !self.moves.values().any(|it| it.from.contains(machine)) {
                     restart::evict(pass, service, tasks, index);
                 }
             }

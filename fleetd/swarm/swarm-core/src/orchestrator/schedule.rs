@@ -198,6 +198,7 @@ fn assign_one(
     let addresses = mesh.allocate(task, placed.machine)?;
     let task = task.to_mut();
     task.machine = Some(placed.machine.to_owned());
+    volumes::replicated::add_labels(&pass.volumes, task);
     task.hostname = match assignment::container(pass.state, task) {
         Ok(container) => container.hostname,
         Err(err) => {

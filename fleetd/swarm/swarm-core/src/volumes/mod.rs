@@ -10,6 +10,7 @@ mod directories;
 mod mounts;
 mod policy;
 mod records;
+pub(crate) mod replicated;
 pub mod requests;
 mod site;
 mod status;
@@ -25,6 +26,7 @@ pub(crate) use policy::{
     record_default_after, user_labels,
 };
 pub(crate) use records::Records;
+pub use replicated::{check_copies, last_copies_on, replication_plugin};
 use serde::{Deserialize, Serialize};
 pub(crate) use site::{Choice, Locator, Pin, Site, claim};
 pub use status::{Report, report};
@@ -51,6 +53,12 @@ pub struct Catalog {
     pub backups: BTreeMap<(String, String), BackupReport>,
     /// Kubernetes' local volumes, by the names of their PersistentVolumes.
     pub kubernetes: BTreeMap<String, KubernetesVolume>,
+    /// The records of replicated volumes, by id.
+    pub replicated: BTreeMap<String, replication_core::Record>,
+    /// The reports about their copies, by the volume's id.
+    pub copies: BTreeMap<String, replication_core::Reports>,
+    /// The bytes that each machine can spare for copies.
+    pub room: BTreeMap<String, u64>,
 }
 
 /// What remains of a record while a machine still has the volume's directory. It keeps the leader from adopting that
@@ -70,6 +78,7 @@ pub enum DataChange {
     Volume(String, Option<Box<Volume>>),
     Forgotten(String, Option<Forgotten>),
     Home(String, Option<Home>),
+    Replicated(String, Option<Box<replication_core::Record>>),
 }
 
 impl Forgotten {

@@ -90,5 +90,6 @@ pub(super) fn may_write(state: &State, records: &Records<'_>, task: &TaskRecord,
     task.machine.as_ref() == Some(&volume.machine)
         && state.nodes.contains_key(&volume.machine)
         && !state.status(task).state.is_terminal()
-        && all(state, records, task).contains(&volume.name)
+        && (all(state, records, task).contains(&volume.name)
+            || super::replicated::mounted(task, &volume.name))
 }

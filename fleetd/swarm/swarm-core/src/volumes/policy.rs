@@ -95,7 +95,7 @@ pub(super) fn allows_several_writers(spec: &ServiceSpec) -> bool {
     is_shared(&spec.labels) || has_overlap(spec)
 }
 
-fn is_shared(labels: &Labels) -> bool {
+pub(super) fn is_shared(labels: &Labels) -> bool {
     labels.get(SHARED_LABEL).is_some_and(|value| value == "true")
 }
 
@@ -180,7 +180,7 @@ pub(crate) fn advice(spec: &ServiceSpec) -> Option<String> {
 }
 
 /// Whether an update or a rollback runs the old and the new task at the same time.
-fn has_overlap(spec: &ServiceSpec) -> bool {
+pub(super) fn has_overlap(spec: &ServiceSpec) -> bool {
     spec.update_config.iter().chain(&spec.rollback_config).any(|it| it.order == UpdateOrder::StartFirst)
 }
 
@@ -190,7 +190,10 @@ fn is_local_volume(mount: &Mount) -> bool {
         .is_none_or(|driver| ["", "local"].contains(&driver.name.as_str()) && holds_data(&driver.options));
     let is_new_for_each_task =
         mount.source.is_empty() || [".Task.ID", ".Task.Name"].iter().any(|it| mount.source.contains(it));
-    mount.kind == MountType::Volume && is_local && !is_new_for_each_task
+    mount.kind == MountType::Volume
+        && is_local
+        && !is_new_for_each_task
+        && !super::replicated::is_replicated(mount)
 }
 
 /// Whether a volume of the driver `local` with these options keeps its data on its machine.

@@ -18,6 +18,7 @@ pub(crate) struct Records<'a> {
     /// The ids of anonymous volumes, by service id.
     anonymous: BTreeMap<String, BTreeSet<String>>,
     pub(super) forgotten: BTreeMap<String, Forgotten>,
+    pub(super) replicated: BTreeMap<String, replication_core::Record>,
     /// The tasks with [directories](super::directories) that this pass has assigned.
     pub(super) placed: Vec<TaskRecord>,
 }
@@ -31,6 +32,7 @@ impl<'a> Records<'a> {
             places: BTreeMap::new(),
             anonymous: BTreeMap::new(),
             forgotten: catalog.forgotten.clone(),
+            replicated: catalog.replicated.clone(),
             placed: Vec::new(),
         };
         catalog.volumes.values().for_each(|volume| records.put(volume.clone()));
@@ -108,7 +110,8 @@ impl<'a> Records<'a> {
             self.forgotten.contains_key(&mark.id)
                 || self.get(&mark.id).is_some_and(|volume| volume.machine != machine)
         });
-        (!is_void && policy::holds_data(&holding.options)).then_some(holding)
+        (!is_void && !super::replicated::is_device(holding) && policy::holds_data(&holding.options))
+            .then_some(holding)
     }
 
     /// Whether a machine is believed when it says that a directory is a certain volume. A worker that could say so would
@@ -145,6 +148,10 @@ impl<'a> Records<'a> {
     }
 
     fn is_missing(&self, volume: &Volume) -> bool {
+        // The data of a volume that is being converted back, or restored, is still in its copies.
+        if volume.transfer.is_some() && self.replicated_with_id(&volume.id).is_some() {
+            return false;
+        }
         let Some(inventory) = self.inventory(&volume.machine) else { return false };
         match (inventory.volumes.get(&volume.name).map(|holding| &holding.mark), volume.origin) {
             (_, Origin::New) | (Some(None), Origin::Adopted) => false,
@@ -173,6 +180,13 @@ impl<'a> Records<'a> {
             let forgotten = self.forgotten.get(id);
             if stored.forgotten.get(id) != forgotten {
                 steps.entry(step).or_default().push(DataChange::Forgotten(id.clone(), forgotten.cloned()));
+            }
+        }
+        for id in BTreeSet::from_iter(stored.replicated.keys().chain(self.replicated.keys())) {
+            let after = self.replicated.get(id);
+            if stored.replicated.get(id) != after {
+                let change = DataChange::Replicated(id.clone(), after.cloned().map(Box::new));
+                steps.entry((after.is_some(), id)).or_default().push(change);
             }
         }
         steps.into_values().collect()

@@ -54,6 +54,10 @@ impl<'a> Requests<'a> {
     /// that machine already, returns that transfer. If it is there already, returns no volume. That includes a lost
     /// volume that the machine claims to have, which the operator thereby confirms.
     pub fn move_volume(mut self, id: &str, request: &MoveRequest) -> Result<Accepted> {
+        if let Some(record) = self.records.replicated_with_id(id).cloned() {
+            self.records.move_copies(self.state, &record, self.machine(&request.to)?)?;
+            return Ok(self.accept(""));
+        }
         let volume = self.find(id)?;
         let to = self.machine(&request.to)?;
         if let Some(transfer) = running(&volume) {
@@ -117,6 +121,10 @@ impl<'a> Requests<'a> {
 
     /// Gives up a volume's transfer, or clears one that has failed.
     pub fn cancel_transfer(mut self, id: &str) -> Result<Accepted> {
+        if let (Some(record), None) = (self.records.replicated_with_id(id).cloned(), self.records.get(id)) {
+            self.records.cancel_move(self.state, &record);
+            return Ok(self.accept(""));
+        }
         let volume = self.find(id)?;
         let Some(transfer) = &volume.transfer else { return Ok(Accepted::default()) };
         refuse_if(
@@ -136,6 +144,10 @@ impl<'a> Requests<'a> {
 
     /// Deletes a volume's record, so that the services that name it get a new, empty volume.
     pub fn forget_volume(mut self, id: &str) -> Result<Accepted> {
+        if let Some(record) = self.records.replicated_with_id(id).cloned() {
+            self.records.remove_copies(self.state, &record)?;
+            return Ok(self.accept(""));
+        }
         let volume = self.find(id)?;
         if is_transferring(&volume) {
             return Err(busy(&volume));
@@ -152,6 +164,15 @@ impl<'a> Requests<'a> {
             )));
         }
         self.records.forget(id);
+        Ok(self.accept(""))
+    }
+
+    /// Continues a replicated volume with its copy on the machine that the request names, although it may be stale.
+    pub fn promote_copy(mut self, id: &str, request: &MoveRequest) -> Result<Accepted> {
+        let record = self.records.replicated_with_id(id).cloned();
+        let record = record.ok_or_else(|| refusal(format!("no replicated volume has the id {id}")))?;
+        let machine = self.machine(&request.to)?.unwrap_or_default();
+        self.records.choose_copy(self.state, &record, &machine)?;
         Ok(self.accept(""))
     }
 
@@ -184,6 +205,13 @@ impl<'a> Requests<'a> {
     }
 
     fn subject_of_restore(&self, id: &str, request: &RestoreRequest) -> Result<Volume> {
+        if let Some(record) = self.records.replicated_with_id(id) {
+            refuse_if(
+                record.is_new && request.new_name.is_empty(),
+                format!("{} is still being created or converted: wait for that", record.name),
+            )?;
+            return Ok(self.records.get(id).cloned().unwrap_or_else(|| record.as_volume()));
+        }
         let has_name = |saved: &Volume| is_name(saved.persistent_volume().unwrap_or(&saved.name));
         let saved = request.saved.as_ref().filter(|saved| saved.id == id && is_id(id) && has_name(saved));
         let (Some(saved), None) = (saved, self.records.get(id)) else { return self.find(id) };
@@ -193,6 +221,14 @@ impl<'a> Requests<'a> {
         volume.origin = Origin::Marked;
         volume.generation = volume.generation.max(1);
         volume.transfer = None;
+        refuse_if(
+            request.new_name.is_empty() && self.records.replicated_named(&volume.name).is_some(),
+            format!(
+                "a replicated volume has the name {0} now: restore under another name, or first run `rmachine volume \
+                 rm {0}`",
+                volume.name
+            ),
+        )?;
         let successor = self.records.named(&volume.name).find(|other| other.created_at > volume.created_at);
         let successor = successor.filter(|other| !other.per_machine && !self.is_restored(other));
         if let Some(other) = successor.or(self.records.at(&volume.machine, &volume.name))
@@ -244,6 +280,7 @@ impl<'a> Requests<'a> {
         }
         let mut machines = self.state.nodes.keys();
         let exists = self.records.named(name).next().is_some()
+            || self.records.replicated_named(name).is_some()
             || machines.any(|machine| self.records.holding(machine, name).is_some());
         refuse_if(exists, format!("a volume {name} exists already: choose another name"))?;
         let mut volume = Volume::default();
@@ -499,14 +536,14 @@ fn follows_volumes(service: &ServiceRecord) -> bool {
 }
 
 /// Whether the engine accepts `name` for a volume.
-fn is_name(name: &str) -> bool {
+pub(super) fn is_name(name: &str) -> bool {
     (2..=MAX_NAME).contains(&name.len())
         && name.starts_with(|c: char| c.is_ascii_alphanumeric())
         && name.chars().all(|c| c.is_ascii_alphanumeric() || "_.-".contains(c))
 }
 
 /// Creates the error of a request that every manager would refuse.
-fn refusal(message: impl std::fmt::Display) -> ApiError {
+pub(super) fn refusal(message: impl std::fmt::Display) -> ApiError {
     ApiError::new(422, message)
 }
 

@@ -11,7 +11,7 @@ use swarm_api::volumes::{BESIDE_LABEL, Condition, Origin, Volume};
 
 use super::policy::{self, Policy, Sharing};
 use super::upkeep::{Adoption, hostname, is_global, is_transferring};
-use super::{Records, directories, mounts, transfers, uses};
+use super::{Records, directories, mounts, replicated, transfers, uses};
 use crate::homes::{self, Homes, Location};
 use crate::placement::Constraint;
 use crate::platforms::{self, Mismatches};
@@ -47,6 +47,15 @@ pub(crate) struct Pin {
 }
 
 impl Pin {
+    pub(super) fn new(machine: &str, hostname: &str, name: &str) -> Self {
+        Self {
+            machine: machine.into(),
+            hostname: hostname.into(),
+            names: [name.into()].into(),
+            hindrance: None,
+        }
+    }
+
     /// Returns the error of a task that waits because the machine `condition`, for example "is down".
     pub(crate) fn reason(&self, condition: &str) -> String {
         let names = Vec::from_iter(self.names.iter().map(String::as_str));
@@ -58,7 +67,10 @@ impl Pin {
         let on_node = state.tasks.values().filter(|task| task.machine.as_ref() == Some(&self.machine));
         on_node
             .filter(|task| !state.services.contains_key(&task.service_id) && state.occupies_machine(task))
-            .any(|task| mounts::named(state, task).iter().any(|name| self.names.contains(name)))
+            .any(|task| {
+                self.names.iter().any(|name| replicated::mounted(task, name))
+                    || mounts::named(state, task).iter().any(|name| self.names.contains(name))
+            })
     }
 }
 
@@ -75,6 +87,9 @@ impl Locator<'_, '_> {
     /// Returns `None` for a task without data.
     pub(crate) fn site(&self, task: &TaskRecord, home: Option<&Location>) -> Option<Site> {
         let service = self.state.services.get(&task.service_id)?;
+        if let Some(site) = replicated::site(self.state, self.records, task) {
+            return Some(site);
+        }
         let named = match &task.slot {
             // The machine of a global task is known before it is assigned, and so are the names that depend on it.
             crate::Slot::Machine(machine) if task.machine.is_none() => {

@@ -5,7 +5,7 @@ use swarm_api::volumes::{Volume, VolumeStatus};
 
 use super::policy::{self, Policy, Sharing};
 use super::upkeep::hostname;
-use super::{Catalog, Locator, Records, Site, transfers};
+use super::{Catalog, Locator, Records, Site, replicated, transfers};
 use crate::homes::{self, Homes};
 use crate::platforms::Mismatches;
 use crate::{State, TaskRecord};
@@ -16,6 +16,17 @@ pub struct Report {
     #[serde(flatten)]
     replicas: homes::Report,
     pub volumes: Vec<VolumeStatus>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    replicated: Vec<replication_core::Summary>,
+    /// What decides whether the machines can hold copies.
+    machines: replication_core::Cluster,
+}
+
+impl Report {
+    /// The copies of the volumes that are replicated.
+    pub fn replicated(&self) -> &[replication_core::Summary] {
+        &self.replicated
+    }
 }
 
 /// Returns the report, with the volumes ordered by name and host name.
@@ -31,8 +42,18 @@ pub fn report(state: &State, homes: &Homes, catalog: &Catalog) -> Report {
         }
     };
     let mut volumes: Vec<_> = records.all().map(|volume| describe(state, &records, volume)).collect();
+    volumes.extend(replicated::statuses(state, &records));
+    for status in &mut volumes {
+        let volume = &status.volume;
+        if let Some(report) = catalog.backups.get(&(volume.machine.clone(), volume.id.clone())) {
+            status.backup_error.clone_from(&report.error);
+            status.backup_damage.clone_from(&report.damage);
+        }
+    }
     volumes.sort_by(|a, b| (&a.volume.name, &a.volume.hostname).cmp(&(&b.volume.name, &b.volume.hostname)));
-    Report { replicas: homes::report_with(state, homes, &is_bound), volumes }
+    let replicated = replicated::summaries(state, &records);
+    let machines = replicated::machines(state, &records, &[]);
+    Report { replicas: homes::report_with(state, homes, &is_bound), volumes, replicated, machines }
 }
 
 fn describe(state: &State, records: &Records<'_>, volume: &Volume) -> VolumeStatus {
@@ -42,10 +63,6 @@ fn describe(state: &State, records: &Records<'_>, volume: &Volume) -> VolumeStat
     let findings = records.findings(volume).into_iter();
     status.found_on = findings.map(|(machine, _)| hostname(state, machine)).collect();
     status.progress = transfers::progress(records, volume).cloned();
-    if let Some(report) = records.catalog.backups.get(&(volume.machine.clone(), volume.id.clone())) {
-        status.backup_error.clone_from(&report.error);
-        status.backup_damage.clone_from(&report.damage);
-    }
     if is_meant_to_be_unique(state, volume) {
         let recorded =
             records.named(&volume.name).filter(|other| other.id != volume.id && !other.per_machine);

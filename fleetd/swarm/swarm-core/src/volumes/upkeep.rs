@@ -224,6 +224,10 @@ impl Usage {
             for source in mounts::sources(&service.spec.task_template) {
                 usage.add(source, &service.id, None);
             }
+            // A local volume that is about to be replicated must not be pruned.
+            for name in super::replicated::names_in(&service.spec.task_template) {
+                usage.add(name, &service.id, None);
+            }
         }
         for task in state.tasks.values().filter(|task| task.is_live() || state.occupies_machine(task)) {
             if state.services.contains_key(&task.service_id) {

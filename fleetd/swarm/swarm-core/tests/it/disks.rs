@@ -13,6 +13,7 @@ use swarm_api::{MountType, TaskState};
 use swarm_core::volumes::Catalog;
 
 const DECLARED: &str = "/var/lib/db";
+static NO_ROWS: Rows = Rows::new();
 
 pub(crate) type Rows = BTreeSet<u64>;
 /// A machine's id, and the name of a volume or the id of a task.
@@ -35,6 +36,8 @@ pub(crate) struct Disks {
     pub(crate) visited: BTreeSet<String>,
     /// The names of the volumes that a pod has mounted.
     pub(crate) with_pod: BTreeSet<String>,
+    /// Whether a transfer may have a replicated volume as its source.
+    pub(crate) has_copies: bool,
     removed: BTreeMap<String, Vec<Mark>>,
     /// What the transfers have copied, by the ids of the transfer and the volume.
     staged: BTreeMap<Key, Rows>,
@@ -72,7 +75,14 @@ impl Disks {
     /// Creates the volumes of a new container. Returns false if a recorded volume is not there.
     pub(crate) fn mount(&mut self, catalog: &Catalog, machine: &str, assignment: &Assignment) -> bool {
         let container = &assignment.container;
-        let mounts = container.mounts.iter().filter(|mount| mount.kind == MountType::Volume);
+        // The data of a replicated volume is on a device, which `replication-core` simulates.
+        let is_local = |mount: &&swarm_api::Mount| {
+            let driver = mount.volume_options.as_ref().and_then(|options| options.driver_config.as_ref());
+            let device = driver.and_then(|driver| driver.options.get("device"));
+            mount.kind == MountType::Volume
+                && device.is_none_or(|it| !it.starts_with(replication_core::DEVICES))
+        };
+        let mounts = container.mounts.iter().filter(is_local);
         let mut mounts: Vec<_> = mounts.map(|mount| (mount.source.as_str(), mount.target.as_str())).collect();
         if container.image.starts_with("declares") && mounts.iter().all(|(_, target)| *target != DECLARED) {
             mounts.push(("", DECLARED));
@@ -197,7 +207,12 @@ impl Disks {
         let rows = match &transfer.backup {
             _ if self.full.contains(machine) => Err(("the disk is full", true)),
             Some(source) => self.bucket.get(&source.backup.snapshot).ok_or(("the backup is damaged", true)),
-            None if reachable.contains(&&volume.machine) => Ok(self.rows(&volume.machine, &volume.name)),
+            None if reachable.contains(&&volume.machine) => {
+                // The rows of a replicated volume are not simulated here.
+                let is_replicated =
+                    !self.directories.contains_key(&key(&volume.machine, &volume.name)) && self.has_copies;
+                Ok(if is_replicated { &NO_ROWS } else { self.rows(&volume.machine, &volume.name) })
+            }
             None => Err(("the source does not answer", false)),
         };
         match rows.cloned() {

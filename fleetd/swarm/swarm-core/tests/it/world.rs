@@ -212,6 +212,9 @@ impl World {
                 DataChange::Home(slot, home) => set(&mut self.homes, slot, home),
                 DataChange::Volume(id, volume) => set(&mut self.catalog.volumes, id, volume.map(|it| *it)),
                 DataChange::Forgotten(id, forgotten) => set(&mut self.catalog.forgotten, id, forgotten),
+                DataChange::Replicated(id, record) => {
+                    set(&mut self.catalog.replicated, id, record.map(|it| *it))
+                }
                 other => panic!("{other:?} is not simulated"),
             }
         }

@@ -68,6 +68,11 @@ pub(crate) fn undoes_own_update(machine: &Machine, from: &str, to: &str) -> Resu
     Ok(!shell(machine)?.root(&command)?.is_empty())
 }
 
+/// Returns whether the image with this id would take a replicated volume for a local one.
+pub(super) fn predates_copies(id: &str) -> bool {
+    is_downgrade("0.6.0-dev-0", id)
+}
+
 fn is_downgrade(from: &str, to: &str) -> bool {
     let version = |id: &str| id.rsplit_once('-')?.0.parse::<Version>().ok();
     version(from).zip(version(to)).is_some_and(|(from, to)| to < from)
@@ -96,5 +101,7 @@ mod tests {
         assert!(!is_downgrade("0.6.0-dev-bbbbbbbb", "0.6.0-aaaaaaaa"));
         assert!(!is_downgrade("0.6.0-bbbbbbbb", "0.6.0-aaaaaaaa"));
         assert!(!is_downgrade("daemons b", "daemons a"));
+        let ids = ["0.5.0+linux.6.12.9-aaaaaaaa", "0.6.0-dev+linux.6.1.9-aaaaaaaa", "0.6.0-aaaaaaaa"];
+        assert_eq!(ids.map(predates_copies), [true, false, false]);
     }
 }

@@ -90,6 +90,9 @@ pub(super) fn run(volumes: &Volumes<'_>, listing: &Listing, args: &Restore) -> R
         Some(claim) => eprintln!("{}", consequence(&claim.volume, Some(claim), "")),
         None => eprintln!("{}", consequence(&volume, present, &request.new_name)),
     }
+    if listing.copies_of(&volume).is_some() && request.new_name.is_empty() {
+        eprintln!("WARNING: Both of its copies are deleted, and are built again from the restored data.");
+    }
     if present.is_some_and(|status| status.condition == Condition::MachineRemoved) {
         let saved = Vec::from_iter(volumes.saved()?.into_iter().map(|saved| saved.volume));
         if let Some(newer) = select::successor(&volume, &saved) {

@@ -1,12 +1,14 @@
 //! Takes care of the volumes of machines that leave their cluster. `rm`, `cluster leave`, `reinstall`, `cluster rm` and
 //! `apply` all show a [`Plan`], call [`Plan::evacuate`] before the machines leave, and [`Plan::settle`] afterwards.
 
+mod copies;
 mod fates;
 mod plain;
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use copies::Affected;
 use fates::{Fate, Terms};
 use machine_cluster::kv::eventually;
 use machine_cluster::{cluster, kubernetes, quorum};
@@ -70,6 +72,7 @@ pub(crate) struct Request<'a> {
 #[derive(Default)]
 pub(crate) struct Plan {
     entries: Vec<Entry>,
+    replicated: Vec<Affected>,
     /// The guarded volumes that have no record.
     plain: Vec<PlainVolume>,
     /// The volumes that the cluster takes care of, or that are caches, each with a machine that leaves.
@@ -146,25 +149,37 @@ impl<'a> Request<'a> {
         for machine in self.machines.iter().filter(|machine| !record.members.contains_key(*machine)) {
             let Ok(former) = context.store.load(machine) else { continue };
             let id = former.id.simple().to_string();
-            if listing.volumes.iter().any(|status| is_same_machine(&status.volume.machine, &id)) {
+            let copies =
+                listing.replicated.iter().flat_map(|volume| &volume.copies).map(|copy| &copy.machine);
+            let mut holders = listing.volumes.iter().map(|status| &status.volume.machine).chain(copies);
+            if holders.any(|holder| is_same_machine(holder, &id)) {
                 leaving.push((machine.clone(), id));
             }
         }
+        for volume in listing.replicated.iter().filter(|volume| !volume.is_converting) {
+            let is_leaving = |machine: &str| leaving.iter().any(|(_, id)| is_same_machine(machine, id));
+            let is_accepted = self.is_forced || self.given_up.iter().any(|word| volume.is_named(word));
+            plan.replicated.extend(Affected::of(volume, is_leaving, is_accepted));
+        }
         let caches = if self.guards_plain_volumes { plain::caches(context, name) } else { Vec::new() };
+        let replicated = listing.replicated.iter().map(|volume| &volume.name);
         for (machine, id) in leaving {
             // The directory that a move has left behind may not be set aside yet.
             let was_here = |it: &&Volume| {
                 [&it.machine, &it.moved_from].iter().any(|at| !at.is_empty() && is_same_machine(at, &id))
             };
             let own = listing.volumes.iter().map(|status| &status.volume).filter(was_here);
-            let managed = own.map(|volume| &volume.name).chain(&caches);
+            let managed = own.map(|volume| &volume.name).chain(&caches).chain(replicated.clone());
             plan.managed.extend(managed.map(|volume| (machine.clone(), volume.clone())));
             let destroys_disk = self.destroys_disk(context, &machine);
             let may_restore = self.action != Action::Leave;
             let terms = Terms { destroys_disk, has_others, is_forced: self.is_forced, may_restore };
-            let mut recorded = BTreeSet::new();
+            let mut recorded = BTreeSet::from_iter(replicated.clone().map(String::as_str));
             for status in listing.volumes.iter().filter(|it| is_same_machine(&it.volume.machine, &id)) {
                 recorded.insert(status.volume.name.as_str());
+                if listing.copies_of(&status.volume).is_some_and(|copies| !copies.is_converting) {
+                    continue;
+                }
                 let mut status = status.clone();
                 // The cluster takes some seconds to notice that a machine has stopped.
                 if status.condition == Condition::Available
@@ -240,7 +255,12 @@ impl Plan {
         let describe =
             |it: &Entry| format!("volume: {}", fates::describe(&it.status, it.terms, it.fate, now()));
         let warnings = self.warnings.iter().map(|warning| format!("warning: {warning}"));
-        self.entries.iter().map(describe).chain(warnings).collect()
+        self.entries
+            .iter()
+            .map(describe)
+            .chain(self.replicated.iter().map(Affected::line))
+            .chain(warnings)
+            .collect()
     }
 
     /// Adds the volumes to a command's plan. That plan cannot be performed if a volume needs its name, or if a word of
@@ -250,7 +270,8 @@ impl Plan {
             Fate::Restore | Fate::Destroy | Fate::Strand => true,
             Fate::Move | Fate::GiveUp => false,
         };
-        let add = if self.entries.iter().any(is_lost) { planner::Plan::loss } else { planner::Plan::effect };
+        let has_loss = self.entries.iter().any(is_lost) || self.replicated.iter().any(|it| it.is_lost);
+        let add = if has_loss { planner::Plan::loss } else { planner::Plan::effect };
         self.lines().into_iter().for_each(|line| add(plan, line));
         if let Some(word) = given_up.iter().find(|word| !self.gives_up(word)) {
             let unknown =
@@ -265,12 +286,14 @@ impl Plan {
     pub(crate) fn gives_up(&self, word: &str) -> bool {
         self.entries.iter().any(|entry| is_named(&entry.status.volume, word))
             || self.plain.iter().any(|volume| volume.is_named(word))
+            || self.replicated.iter().any(|affected| affected.volume.is_named(word))
     }
 
     /// Fails if the plan destroys a volume that is in use, and the user has not named that volume.
     pub(crate) fn require_names(&self) -> Result<(), Failure> {
         let unnamed = self.entries.iter().filter(|it| fates::needs_name(&it.status, it.terms, it.fate));
         let mut references = Vec::from_iter(unnamed.map(|entry| entry.reference.clone()));
+        references.extend(self.replicated.iter().filter(|it| it.needs_name).map(|it| it.volume.name.clone()));
         let users = if references.is_empty() { "containers" } else { "services" };
         references.extend(self.plain.iter().filter(|volume| volume.needs_name).map(PlainVolume::reference));
         if references.is_empty() {

@@ -232,6 +232,11 @@ fn volumes_are_looked_for_where_they_are_now_unless_the_machines_are_new() {
         format!("{id}@{}", volume["machine"].as_str().unwrap())
     });
     assert_eq!(Vec::from_iter(machines), ["moved@b", "new@b", "removed@a"]);
+
+    // A replicated volume gets new copies when it is restored, and the earlier ones must not come back beside them.
+    let copies = |id| of_swarm("ours", keys(&[(REPLICATED, id, r#"{"name":"data"}"#)]));
+    let corrected = copies("old").corrected(&present(copies("new"), &[])).admissions;
+    assert_eq!(Vec::from_iter(corrected.below(REPLICATED)), ["new"]);
 }
 
 #[test]

@@ -112,7 +112,10 @@ impl Node {
     /// Reads one volume's record from a quorum.
     pub(super) async fn volume_record(&self, id: &str) -> Result<Option<Volume>> {
         let stored = self.membership.cluster.client().get(format!("{}{id}", keys::VOLUMES)).await?;
-        Ok(stored.map(|pair| serde_json::from_slice(&pair.value)).transpose()?)
+        match stored {
+            Some(pair) => Ok(Some(serde_json::from_slice(&pair.value)?)),
+            None => Ok(self.replicated_record(id).await?.map(|record| record.as_volume())),
+        }
     }
 
     pub(super) async fn volume_records(&self) -> Result<BTreeMap<String, Volume>> {

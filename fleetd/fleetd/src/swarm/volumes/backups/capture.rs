@@ -14,7 +14,7 @@ use std::time::{Duration, Instant, SystemTime};
 use anyhow::{anyhow, bail};
 use backup_core::volumes::{MAX_PAUSE_LABEL, PassCost, max_pause, needs_another_pass};
 use restic_format::{Pass, Snapshot, Writer};
-use swarm_agent::volumes::{data_directory, staging_directory};
+use swarm_agent::volumes::staging_directory;
 use swarm_api::volumes::Volume;
 use tokio::sync::oneshot;
 use volume_copy::Progress;
@@ -22,6 +22,7 @@ use volume_copy::Progress;
 use super::calls::Access;
 use super::pause::{self, Container, Pause};
 use super::storage::failed;
+use crate::swarm::volumes::data::Directory;
 use crate::swarm::{Node, Result};
 
 /// The name of the engine's staging directory. The files in it have no names, so nothing is left to clean up.
@@ -43,13 +44,13 @@ pub(super) struct Draft<'a> {
 }
 
 impl<'a> Draft<'a> {
-    fn new(node: &'a Arc<Node>, access: &'a Access, directory: PathBuf) -> Self {
+    fn new(node: &'a Arc<Node>, access: &'a Access, directory: Directory) -> Self {
         let (orders, queue) = mpsc::channel();
         let name = access.writer.clone();
         let work = async move {
             let progress = Progress::default();
             let work = node.with_repository(access, &progress, move |repository, bridge| {
-                obey(&Writer::new(repository, &name, &|| bridge.check()), &directory, &queue)
+                obey(&Writer::new(repository, &name, &|| bridge.check()), directory.path(), &queue)
             });
             work.await
         };
@@ -111,13 +112,13 @@ pub(super) async fn capture<'a>(
 ) -> Result<(SystemTime, Vec<Draft<'a>>)> {
     let mut capture = Capture { socket: node.membership.engine_socket(), group, drafts: Vec::new() };
     for (volume, access) in group {
-        capture.drafts.push(Draft::new(node, access, data_directory(&capture.socket, volume).await?));
+        capture.drafts.push(Draft::new(node, access, node.open_volume(volume).await?));
     }
     for _ in 0..MAX_PAUSES {
         if let Some(time) = capture.attempt().await? {
             for (volume, _) in group {
                 // A transfer may have replaced the directory meanwhile.
-                data_directory(&capture.socket, volume).await?;
+                node.open_volume(volume).await?;
             }
             return Ok((time, capture.drafts));
         }

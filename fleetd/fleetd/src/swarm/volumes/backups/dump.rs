@@ -116,9 +116,9 @@ impl Node {
         // An earlier fleetd may have left one behind.
         self.kill_dumps().await;
         let socket = self.membership.engine_socket();
-        let directory = swarm_agent::volumes::data_directory(&socket, volume).await?;
-        let status = std::fs::metadata(&directory)
-            .with_context(|| format!("could not read {}", directory.display()))?;
+        let directory = self.open_volume(volume).await?;
+        let status = std::fs::metadata(directory.path())
+            .with_context(|| format!("could not read {}", directory.path().display()))?;
         let recipe = Recipe { grants: Grants::default(), ..dumper.recipe.clone() };
         let recipe = SavedRecipe { recipe, uid: status.uid(), gid: status.gid(), mode: status.mode() };
         let recipe = serde_json::to_vec_pretty(&recipe)?;

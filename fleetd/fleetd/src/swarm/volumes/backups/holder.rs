@@ -21,6 +21,7 @@ use super::dump::Dumper;
 use super::job::Job;
 use super::pause::{self, Container};
 use super::{now, refusal};
+use crate::swarm::volumes::data::Primaries;
 use crate::swarm::{Node, Result};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(30);
@@ -174,10 +175,22 @@ impl Node {
 
     async fn follow_held(&self, sender: watch::Sender<Option<Held>>) {
         let mut replica = self.machine_store().volumes();
+        let mut primaries = Primaries::new(self);
+        let mut local = None;
+        let mut replicated = (!drbd_device::is_available()).then(Held::new);
         loop {
-            let own =
-                replica.next().await.volumes.iter().filter(|(_, volume)| volume.machine == self.machine());
-            let held = Some(own.map(|(id, volume)| (id.clone(), volume.clone())).collect());
+            tokio::select! {
+                table = replica.next() => {
+                    let own = table.volumes.iter().filter(|(_, volume)| volume.machine == self.machine());
+                    local = Some(Held::from_iter(own.map(|(id, volume)| (id.clone(), volume.clone()))));
+                }
+                own = primaries.next(self.machine()), if drbd_device::is_available() => replicated = Some(own),
+            }
+            // During a conversion, the local record counts.
+            let held = replicated
+                .clone()
+                .zip(local.clone())
+                .map(|(all, local)| all.into_iter().chain(local).collect());
             if *sender.borrow() != held {
                 sender.send_replace(held);
             }

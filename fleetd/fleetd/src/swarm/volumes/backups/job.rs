@@ -21,7 +21,7 @@ pub(super) struct Job {
 impl Node {
     /// Checks that a volume can be backed up, before anything is read or paused for it.
     pub(super) async fn open_for_backup(&self, volume: &Volume) -> Result<Access> {
-        swarm_agent::volumes::data_directory(&self.membership.engine_socket(), volume).await?;
+        self.open_volume(volume).await?;
         self.call_gateway_for(Call::OpenForBackup {
             volume: volume.id.clone(),
             generation: volume.generation,

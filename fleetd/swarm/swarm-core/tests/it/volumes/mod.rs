@@ -3,6 +3,7 @@
 mod claims;
 mod homes;
 mod records;
+mod replicated;
 mod transfers;
 
 use serde_json::{Value, json};

@@ -1,0 +1,115 @@
+//! Tests that a volume keeps its data while it is converted, grows, is restored, moves, and is converted back.
+
+use anyhow::{Result, ensure};
+use system_tests::{eventually, ran};
+
+use super::{MACHINES, Shop, TIMEOUT, mount};
+use crate::bucket::{self, Bucket};
+
+/// Prints what a conversion must keep of the files that [`FILL`] creates.
+const DESCRIBE: &str = "cd /data && stat -c \"%n %a %u %h\" . own own/* && sha256sum own/*";
+const FILL: &str = "cd /data && mkdir own && head -c 3000000 /dev/urandom >own/file && ln own/file own/link && \
+    chown -R 70 . && chmod 750 .";
+
+#[test]
+fn a_volume_is_converted_grows_moves_and_is_converted_back() -> Result<()> {
+    let mut shop = Shop::with_mount("src=data,dst=/data")?;
+    shop.in_task(FILL)?;
+    let files = shop.in_task(DESCRIBE)?;
+    shop.update(&[&mount("data", "64M")])?;
+    shop.start_client()?;
+    shop.serves("the conversion")?;
+    ensure!(shop.in_task(DESCRIBE)? == files);
+    let here = &shop.cluster.here;
+    let fill = |mebibytes: u32| {
+        shop.in_task(&format!("fallocate -l {mebibytes}M /data/x; full=$?; rm /data/x; echo $full"))
+    };
+    ensure!(fill(100)? != "0\n", "the size is not enforced");
+
+    for (size, reason) in [("32M", "cannot shrink"), ("4T", "has too little free space")] {
+        let refusal = shop.update(&[&mount("data", size)]).err().map(|error| error.to_string());
+        ensure!(refusal.as_ref().is_some_and(|it| it.contains(reason)), "{size}: {refusal:?}");
+    }
+    let container = shop.in_task("hostname")?;
+    shop.update(&[&mount("data", "300M")])?;
+    eventually("the volume has grown", TIMEOUT, || fill(200).is_ok_and(|status| status == "0\n"))
+        .inspect_err(|_| shop.show_logs())?;
+    ensure!(shop.in_task("hostname")? == container, "the growth has replaced the task");
+    shop.update(&[&mount("logs", "32M")])?;
+    shop.mirrored_volume("logs")?;
+    shop.serves("a second volume")?;
+    let [first, second] = shop.mirrored()?;
+    ensure!(shop.mirrored_volume("logs")? == [first.as_str(), &second]);
+    shop.cluster.pull_the_plug(&first)?;
+    shop.serves("a power cut of the grown volume")?;
+    here.rmachine(&["start", &first])?;
+    shop.mirrored()?;
+    shop.mirrored_volume("logs")?;
+    let metrics = here.as_root(&second, "curl -sS --unix-socket /run/fleet.sock http://fleet/metrics")?;
+    let copies = metrics.lines().filter(|line| line.starts_with("rmachine_volume_copy_current{"));
+    ensure!(copies.filter(|line| line.ends_with(" 1")).count() == 4, "{metrics}");
+
+    here.rmachine(&["volume", "move", "logs", shop.witness])?;
+    shop.serves("a move to a third machine")?;
+    ensure!(shop.mirrored()? == [shop.witness, &second]);
+
+    shop.update(&["src=data,dst=/data", "src=logs,dst=/logs"])?;
+    eventually("both volumes are local ones", TIMEOUT, || {
+        let listing = here.rmachine(&["volume", "ls", "--json"])?;
+        ensure!(!listing.contains("Copies") && listing.matches("available").count() == 2, "{listing}");
+        Ok(())
+    })
+    .inspect_err(|_| shop.show_logs())?;
+    shop.serves("the conversion back")?;
+    ensure!(shop.in_task(DESCRIBE)? == files);
+    shop.has_no_copies(&MACHINES)
+}
+
+#[test]
+fn a_volume_with_labels_of_its_own_is_backed_up_and_restored() -> Result<()> {
+    ensure!(test_kit::own_mounts_and_network(), "this test needs root");
+    let bucket = Bucket::new()?;
+    let shop = Shop::without_service()?;
+    let here = &shop.cluster.here;
+    let file = here.store().join("compose.yaml");
+    let stack = "{services: {db: {image: 'localhost:1/app', volumes: ['big:/big']}}, \
+        volumes: {big: {labels: {rmachine.copies: '2', rmachine.size: 4T}}}}";
+    std::fs::write(&file, stack)?;
+    shop.refuses(&format!("deploy --dry-run -p shop -f {}", file.display()), "has too little free space")?;
+
+    here.docker(
+        "b",
+        &["volume", "create", "--label=rmachine.copies=2", "--label=rmachine.size=64M", "data"],
+    )?;
+    eventually("the volume is reported", TIMEOUT, || {
+        shop.cluster
+            .kvctl(&["get", "--prefix", "/_rmachine/swarm/state/machine/"])
+            .is_ok_and(|it| it.contains("64M"))
+    })?;
+    shop.create_service("src=data,dst=/data")?;
+    let [first, second] = shop.mirrored()?;
+    ensure!(first == "b");
+    shop.in_task("echo first >/data/note")?;
+
+    bucket.start()?;
+    let key = here.store().join("backup.key");
+    let recipient = here.rmachine(&["cluster", "backups", "keygen", &key.to_string_lossy()])?;
+    let mut set =
+        here.command(&["cluster", "backups", "set", "demo", "--every", "off", "--to", "s3://backups/demo"]);
+    set.args(["--endpoint", bucket::ENDPOINT, "--recipient", recipient.trim()]).envs(bucket::VARIABLES);
+    ran(&mut set)?.stdout_if_ok("cluster backups set")?;
+    here.rmachine(&["volume", "backup", "data"])?;
+    here.rmachine(&["volume", "move", "data", &second])?;
+    shop.in_task("echo second >>/data/note")?;
+    here.rmachine(&["cluster", "backups", "now", "demo"])?;
+    ensure!(here.rmachine(&["volume", "backups", "data"])?.lines().count() == 3);
+
+    shop.in_task("echo mistake >/data/note")?;
+    here.rmachine(&["volume", "restore", "-y", "data"])?;
+    let [first, second] = shop.mirrored()?;
+    ensure!(shop.in_task("cat /data/note")? == "first\nsecond\n");
+    shop.cluster.pull_the_plug(&first)?;
+    eventually("the other copy takes over", TIMEOUT, || shop.primary().is_ok_and(|it| it == second))?;
+    ensure!(shop.in_task("cat /data/note")? == "first\nsecond\n");
+    Ok(())
+}

@@ -1,0 +1,76 @@
+//! Tests that a replicated volume keeps every acknowledged write through the loss of either machine, and heals.
+
+use std::time::Duration;
+
+use anyhow::{Result, ensure};
+use system_tests::eventually;
+
+use super::{MACHINES, Shop, TIMEOUT};
+use crate::swarm::encryption::Capture;
+
+/// Prints the flushes that the loop device of a copy's data and the state disk have completed.
+const FLUSHES: &str = "for device in $(dirname $(grep -l /data$ /sys/block/loop*/loop/backing_file))/.. /sys/block/vda; \
+    do set -- $(cat $device/stat); echo ${16}; done";
+
+#[test]
+fn no_acknowledged_write_is_lost_with_either_machine() -> Result<()> {
+    let shop = Shop::open()?;
+    let cluster = &shop.cluster;
+    let here = &cluster.here;
+    let [first, second] = shop.mirrored()?;
+    let capture = Capture::start(here, &first)?;
+    shop.serves("the start")?;
+    ensure!(capture.packets()?.iter().any(|it| it[9] == 17 && it[22..24] == 4793_u16.to_be_bytes()));
+    ensure!(!capture.contains("confidential-")?, "the traffic between the copies is readable");
+
+    flushes_reach_both_disks(&shop, [&first, &second])?;
+
+    cluster.pull_the_plug(&first)?;
+    shop.serves("a power cut of the primary")?;
+    here.rmachine(&["start", &first])?;
+    ensure!(shop.mirrored()? == [second.as_str(), &first]);
+
+    // The primary keeps running with its task, and must reset itself when it learns of the failover.
+    let boot_id = || here.as_root(&second, "cat /proc/sys/kernel/random/boot_id");
+    let boot = boot_id()?;
+    cluster.link(&second, false)?;
+    shop.serves("a cut link of the primary")?;
+    let request = "curl -sS -m 10 http://127.0.0.1:7000 2>&1; true";
+    eventually("the cut-off primary refuses connections", Duration::from_secs(60), || {
+        let answer = here.as_root(&second, request)?;
+        ensure!(answer.contains("(7)"), "{answer}");
+        Ok(())
+    })?;
+    cluster.link(&second, true)?;
+    ensure!(shop.mirrored()? == [first.as_str(), &second]);
+    ensure!(boot_id()? != boot, "the deposed primary was not reset");
+
+    cluster.pull_the_plug(&second)?;
+    shop.serves("a power cut of the secondary")?;
+    here.rmachine(&["start", &second])?;
+    shop.mirrored()?;
+    eventually("the cluster is healthy", TIMEOUT, || cluster.is_healthy())?;
+
+    let acknowledged = shop.acknowledged()?;
+    MACHINES.iter().try_for_each(|machine| cluster.pull_the_plug(machine))?;
+    here.rmachine(&["start", "a", "b", "c"])?;
+    shop.mirrored()?;
+    shop.has_rows(&acknowledged)
+}
+
+/// Killing QEMU keeps the host's cache, so no power cut here would reveal a flush that is left out.
+fn flushes_reach_both_disks(shop: &Shop, machines: [&str; 2]) -> Result<()> {
+    let counts = || -> Result<Vec<usize>> {
+        let printed = machines.iter().map(|machine| shop.cluster.here.as_root(machine, FLUSHES));
+        Ok(printed.collect::<Result<String>>()?.lines().map(str::parse).collect::<Result<_, _>>()?)
+    };
+    let before = counts()?;
+    let first = shop.acknowledged()?.len();
+    shop.serves("counting the flushes")?;
+    // One row may have been under way at either end.
+    let rows = shop.acknowledged()?.len() - first - 2;
+    let flushes = Vec::from_iter(counts()?.into_iter().zip(before).map(|(after, before)| after - before));
+    eprintln!("{rows} rows caused {flushes:?} flushes");
+    ensure!(flushes.len() == 4 && flushes.iter().all(|count| *count >= rows), "{flushes:?} for {rows} rows");
+    Ok(())
+}
