@@ -4,6 +4,7 @@
 mod certificates;
 mod load;
 mod operator;
+mod replicated;
 mod stack;
 
 use std::time::Instant;

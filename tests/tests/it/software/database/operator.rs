@@ -10,7 +10,7 @@ use system_tests::debian_root;
 use super::stack::endpoints;
 use crate::software::{Machines, NODES, Namespaces, Site, until};
 
-const KVD_PORT: u16 = 2379;
+pub(super) const KVD_PORT: u16 = 2379;
 const ETCD_PORT: u16 = 3379;
 
 pub(super) trait Operator {

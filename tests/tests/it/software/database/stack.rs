@@ -122,7 +122,7 @@ pub(super) fn logs(site: &dyn Site) -> String {
         .concat()
 }
 
-fn create_tls_secret(site: &dyn Site) -> Result<()> {
+pub(super) fn create_tls_secret(site: &dyn Site) -> Result<()> {
     let mut openssl = Command::new("openssl");
     openssl.args("req -x509 -newkey rsa:2048 -nodes -subj /CN=db -keyout db.key -out db.crt".split(' '));
     ran(openssl.current_dir(site.dir()))?.stdout_if_ok("openssl")?;

@@ -1,0 +1,184 @@
+//! Tests that a plain PostgreSQL on a replicated volume loses no committed row through faults at random moments, and
+//! returns without a command after each.
+//!
+//! `VOLUME_FAULTS=n` sets the number of faults, and `VOLUME_SEED=n` the first of them and the pauses between them.
+
+use std::time::{Duration, Instant, UNIX_EPOCH};
+
+use anyhow::{Context as _, Result, ensure};
+use serde_json::{Value, json};
+
+use super::operator::{KVD_PORT, move_leader};
+use super::stack::{self, DIRECT_PORT, PROXY_PORT, query};
+use super::{Load, Report, import_image};
+use crate::software::{Machines, NODES, Site, until};
+
+const SERVER: &str = "PATH=$PATH:/usr/lib/postgresql/17/bin; cd /var/lib/postgresql; export PGDATA=$PWD/data
+    [ -e data ] || { initdb -A trust --no-locale new; echo host all all all trust >>new/pg_hba.conf; sync; mv new data; sync; }
+    install -m 600 /run/secrets/db-tls /tmp/tls
+    exec postgres -h \\* -l -k /tmp --ssl_cert_file=/tmp/tls --ssl_key_file=/tmp/tls --max_wal_size=64MB --jit=off";
+/// Sets the flags of a copy's data. The flag 16 makes it immutable, so that every write of its loop device fails.
+const SET_FLAGS: &str = "import fcntl, glob, struct, sys
+for path in glob.glob('/copies/*/copy-*/data'):
+    file = open(path)
+    [flags] = struct.unpack('i', fcntl.ioctl(file, 0x80086601, bytes(4)))
+    fcntl.ioctl(file, 0x40086602, struct.pack('i', flags & ~16 | int(sys.argv[1])))";
+
+#[derive(Clone, Copy, Debug)]
+enum Fault {
+    PowerCut,
+    PowerCutOfTheStoresLeader,
+    PowerCutOfAll,
+    CutLink,
+    Pause,
+    FailingDisk,
+    FullStateDisk,
+    PowerCutDuringResynchronisation,
+}
+
+/// Each fault with the copy that it hits, where 0 is the primary.
+const FAULTS: [(Fault, usize); 15] = [
+    (Fault::PowerCut, 0),
+    (Fault::Pause, 0),
+    (Fault::FailingDisk, 0),
+    (Fault::FullStateDisk, 0),
+    (Fault::PowerCutDuringResynchronisation, 1),
+    (Fault::PowerCutOfTheStoresLeader, 0),
+    (Fault::FailingDisk, 1),
+    (Fault::CutLink, 0),
+    (Fault::PowerCutOfAll, 0),
+    (Fault::PowerCutDuringResynchronisation, 0),
+    (Fault::PowerCut, 1),
+    (Fault::Pause, 1),
+    (Fault::FullStateDisk, 1),
+    (Fault::CutLink, 1),
+    (Fault::PowerCutOfTheStoresLeader, 1),
+];
+
+#[test]
+fn no_committed_row_is_lost_on_a_replicated_volume() -> Result<()> {
+    let number = |name, default: u64| std::env::var(name).map_or(Ok(default), |text| text.parse());
+    let seed = number("VOLUME_SEED", UNIX_EPOCH.elapsed()?.as_secs())?;
+    println!("VOLUME_SEED={seed}");
+    let site = Machines::new(&[])?;
+    deploy(&site)?;
+    let mut load = Load::start(&site)?;
+    for round in (seed..).take(number("VOLUME_FAULTS", 50)?.try_into()?) {
+        let (fault, copy) = FAULTS[usize::try_from(round)? % FAULTS.len()];
+        let machines = wait_for_copies(&site, |states| states == ["current"; 2])?;
+        std::thread::sleep(Duration::from_millis(round.wrapping_mul(2_654_435_761) % 3000));
+        let began = Instant::now();
+        let name = format!("{fault:?} of the {}", ["primary", "secondary"][copy]);
+        let pause = inject(&site, &mut load, fault, &machines[copy], &machines[1])
+            .with_context(|| format!("{name}\n{}", stack::logs(&site)))?;
+        println!("{name}: {pause:.1?} without writes, over after {:.0?}", began.elapsed());
+    }
+    wait_for_copies(&site, |states| states == ["current"; 2])?;
+    let Report { rows, longest_pause } = load.finish(&site)?;
+    println!("{rows} rows were committed and none is lost; at most {longest_pause:.1?} without writes");
+    Ok(())
+}
+
+/// Injects a fault, waits for commits while it lasts if that is possible, and ends it. Returns the pause in the commits.
+fn inject(
+    site: &Machines,
+    load: &mut Load,
+    fault: Fault,
+    machine: &str,
+    secondary: &str,
+) -> Result<Duration> {
+    let cluster = &site.cluster;
+    let mut during = |begun: Result<()>, end: &dyn Fn() -> Result<()>| {
+        begun?;
+        let pause = load.pause()?;
+        end().map(|()| pause)
+    };
+    let power_on = || site.power_on(machine);
+    match fault {
+        Fault::PowerCut => during(cluster.pull_the_plug(machine), &power_on),
+        Fault::PowerCutOfTheStoresLeader => {
+            move_leader(site, KVD_PORT, machine)?;
+            during(cluster.pull_the_plug(machine), &power_on)
+        }
+        Fault::PowerCutOfAll => {
+            NODES.iter().try_for_each(|node| cluster.pull_the_plug(node))?;
+            during(cluster.here.rmachine(&[&["start"], &NODES[..]].concat()).map(drop), &|| Ok(()))
+        }
+        Fault::CutLink => during(site.link(machine, false), &|| site.link(machine, true)),
+        Fault::Pause => {
+            let send = |command| cluster.here.qmp(machine, command, &json!({}));
+            during(send("stop"), &|| send("cont"))
+        }
+        Fault::FailingDisk => {
+            let set_flags = |flags: u32| {
+                let run =
+                    "docker run --rm -i --privileged --network none -v /var/lib/replicated-volumes:/copies";
+                site.sh(
+                    machine,
+                    &format!("{run} localhost/database:17 python3 - {flags} <<'END'\n{SET_FLAGS}\nEND"),
+                )
+                .map(drop)
+            };
+            set_flags(16)?;
+            until("the copy is replaced", || {
+                ensure!(copies(site)?.iter().all(|(holder, _)| holder != machine), "{machine} has a copy");
+                Ok(())
+            })?;
+            during(Ok(()), &|| set_flags(0))
+        }
+        Fault::FullStateDisk => {
+            let fill = "cd /var/lib; set -- $(stat -f -c '%f %S' .); fallocate -l $(($1 * $2)) filler; cat /dev/zero >>filler; true";
+            during(site.as_root(machine, fill).map(drop), &|| {
+                site.as_root(machine, "rm /var/lib/filler").map(drop)
+            })
+        }
+        Fault::PowerCutDuringResynchronisation => {
+            cluster.pull_the_plug(secondary)?;
+            query(
+                site,
+                "drop table if exists bulk; create table bulk as select repeat('x', 1000) from generate_series(1, 40000)",
+            )?;
+            std::thread::scope(|scope| {
+                let start = scope.spawn(|| site.power_on(secondary));
+                let states = wait_for_copies(site, |states| states[1].starts_with("syncing"));
+                start.join().expect("a start does not panic").and(states)
+            })?;
+            cluster.pull_the_plug(machine)?;
+            during(power_on(), &|| Ok(()))
+        }
+    }
+}
+
+fn deploy(site: &Machines) -> Result<()> {
+    std::thread::scope(|scope| {
+        let imports = NODES.map(|node| scope.spawn(move || import_image(site, node)));
+        imports.into_iter().try_for_each(|import| import.join().expect("an import does not panic"))
+    })?;
+    stack::create_tls_secret(site)?;
+    let create = format!(
+        "docker service create -d --no-resolve-image --name db_postgres --hostname db --user postgres --secret db-tls \
+         --stop-signal INT --restart-delay 0s -p {PROXY_PORT}:5432 -p {DIRECT_PORT}:5432 \
+         --mount src=data,dst=/var/lib/postgresql,volume-label=rmachine.copies=2,volume-label=rmachine.size=400M \
+         localhost/database:17 sh -ec '{SERVER}'"
+    );
+    site.sh(NODES[0], &create)?;
+    query(site, "create table if not exists rows (id text primary key)").map(drop)
+}
+
+/// Returns the machine and the state of each copy, the primary first.
+fn copies(site: &Machines) -> Result<[(String, String); 2]> {
+    let listing: Value = serde_json::from_str(&site.cluster.here.rmachine(&["volume", "ls", "--json"])?)?;
+    let text = |copy: usize, key| listing[0]["Copies"][copy][key].as_str().unwrap_or_default().to_owned();
+    Ok([0, 1].map(|copy| (text(copy, "Machine"), text(copy, "State"))))
+}
+
+/// Waits until the copies have the states that `is_reached` accepts, and returns their machines.
+fn wait_for_copies(site: &Machines, is_reached: impl Fn([&str; 2]) -> bool) -> Result<[String; 2]> {
+    let mut seen = <[(String, String); 2]>::default();
+    system_tests::eventually("the copies reach their states", crate::software::TIMEOUT, || {
+        seen = copies(site)?;
+        ensure!(is_reached([&seen[0].1, &seen[1].1]), "{seen:?}");
+        Ok(())
+    })?;
+    Ok(seen.map(|(machine, _)| machine))
+}
