@@ -113,8 +113,10 @@ impl Demo {
             self.eventually("three instances run", || self.running().is_ok_and(|on| on.len() == 3))?;
             self.show(&["fleetctl", "--", "list-units"])
         })?;
-        progress.stage("a stack: three web replicas and a cache", || self.deploy_stack())?;
-        progress.stage("one machine killed: its unit and its tasks move", || {
+        progress.stage("a stack: three web replicas, a cache and a replicated volume", || {
+            self.deploy_stack().and_then(|()| self.write_note())
+        })?;
+        progress.stage("one machine killed: its unit, its tasks and its volume move", || {
             let client = self.start_client()?;
             // `-f` skips the majority check, which would count a slow member as missing.
             self.rmachine(&["kill", "-f", MACHINES[2]])?;

@@ -12,3 +12,11 @@ services:
     image: localhost/busybox
     command: /bin/busybox httpd -f -h /dev/shm
     stop_grace_period: 0s
+  notes:
+    image: localhost/busybox
+    command: /bin/busybox sleep 100000
+    stop_grace_period: 0s
+    volumes: ["notes:/notes"]
+volumes:
+  notes:
+    labels: { rmachine.copies: "2", rmachine.size: 64M }

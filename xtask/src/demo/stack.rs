@@ -8,12 +8,13 @@ use std::sync::mpsc::{self, RecvTimeoutError};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, ensure};
 
 use super::{CLUSTER, Demo, MACHINES};
 use crate::cargo;
 use crate::prerequisites::Need;
 
+const NOTE: &str = "written before the kill";
 const REQUEST_INTERVAL: Duration = Duration::from_millis(100);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 /// The timeout of the first requests, which must succeed before the demo continues.
@@ -58,6 +59,25 @@ impl Demo {
         Ok(())
     }
 
+    /// Puts the replicated volume on the machine that will be killed, and writes to it there.
+    pub(super) fn write_note(&self) -> Result<()> {
+        if !Need::DockerClient.is_met() {
+            return Ok(());
+        }
+        self.rmachine(&["volume", "move", "shop_notes", MACHINES[2]])?;
+        let write = format!("echo {NOTE} >/notes/note && /bin/busybox sync /notes/note /notes");
+        self.eventually("the note is written", || self.in_notes(MACHINES[2], &write).is_ok())?;
+        self.eventually("both copies are current", || {
+            self.rmachine(&["volume", "ls"]).is_ok_and(|list| list.contains("current,current"))
+        })?;
+        self.show(&["volume", "ls"])
+    }
+
+    fn in_notes(&self, machine: &str, script: &str) -> Result<String> {
+        let exec = format!("docker exec $(docker ps -qf name=shop_notes) /bin/busybox sh -c '{script}'");
+        self.rmachine(&["ssh", machine, &exec])
+    }
+
     /// Starts a client that keeps sending requests to the first machine's published port.
     pub(super) fn start_client(&self) -> Result<Option<Client>> {
         if !Need::DockerClient.is_met() {
@@ -90,6 +110,10 @@ impl Demo {
             .unwrap_or_default();
         println!("    {} of {} requests to {} failed{last}", failed.len(), requests.len(), MACHINES[0]);
         print!("{}", self.docker("stack ps shop")?);
+        let machine = self.docker("service ps shop_notes -f desired-state=running --format '{{.Node}}'")?;
+        let note = self.in_notes(machine.trim(), "/bin/busybox cat /notes/note")?;
+        ensure!(note.trim() == NOTE, "the replicated volume has lost its note");
+        println!("    the volume's copy on {} has the note: {NOTE}", machine.trim());
         Ok(())
     }
 
@@ -97,7 +121,7 @@ impl Demo {
         let tasks =
             self.docker("stack ps shop -f desired-state=running --format '{{.Node}} {{.CurrentState}}'");
         let runs = |line: &&str| machines.iter().any(|name| line.starts_with(&format!("{name} Running")));
-        tasks.is_ok_and(|tasks| tasks.lines().filter(runs).count() == 4)
+        tasks.is_ok_and(|tasks| tasks.lines().filter(runs).count() == 5)
     }
 
     fn published(&self) -> Result<SocketAddr> {
