@@ -199,6 +199,9 @@ impl Drbd {
         self.connection = next;
         self.is_peer_diskless = false;
         if !was_connected || !self.is_primary {
+            // A primary that was demoted still has the writes in its transfer log that the peer has not flushed.
+            let activity = take(&mut self.file.activity);
+            self.file.bitmap.extend(activity);
             return Blocks::new();
         }
         if is_fenced && !is_peer_inconsistent && !self.is_diskless {

@@ -68,8 +68,7 @@ fn run(world: &mut World, seconds: usize) {
                 report.joined = record.link;
                 report.cut = if is_linked { 0 } else { record.link };
                 report.device.disk = Disk::Consistent;
-                report.device.is_primary =
-                    *member == record.primary && (is_linked || record.phase == Phase::Alone);
+                report.device.is_primary = *member == record.primary && record.phase != Phase::Releasing;
                 report.device.link = if is_linked { Link::Mirroring } else { Link::StandAlone };
                 if world.state.presences.contains_key(&member.machine) {
                     reports.insert(member.machine.clone(), report);
