@@ -7,7 +7,7 @@ use anyhow::{Context, Result, ensure};
 use system_tests::{Cluster, eventually, ran};
 
 const TIMEOUT: Duration = Duration::from_secs(120);
-const MACHINES: [&str; 3] = ["worker1", "worker2", "worker3"];
+pub(crate) const MACHINES: [&str; 3] = ["worker1", "worker2", "worker3"];
 const HELLO: &str = "[Service]\nExecStart=/bin/sh -c 'while true; do echo hello; sleep 1; done'\n";
 
 #[test]
@@ -15,10 +15,8 @@ fn a_cluster_is_used_from_the_workstation() -> Result<()> {
     let cluster = cluster_at_work()?;
     every_client_reaches_it(&cluster)?;
     a_container_image_goes_to_all_machines(&cluster)?;
-    a_refused_create_changes_nothing(&cluster)?;
-    a_token_is_rotated(&cluster)?;
-    status_names_a_rejected_release(&cluster)?;
-    no_port_is_open_without_a_certificate(&cluster)
+    no_port_is_open_without_a_certificate(&cluster)?;
+    crate::swarm::replicated::a_volume_survives_a_power_cut(cluster)
 }
 
 #[test]
@@ -32,9 +30,12 @@ fn units_leave_lost_machines_and_a_lost_majority_is_recovered() -> Result<()> {
 #[test]
 fn members_are_replaced_added_and_removed() -> Result<()> {
     let cluster = cluster_at_work()?;
+    a_refused_create_changes_nothing(&cluster)?;
+    a_token_is_rotated(&cluster)?;
     a_lost_machine_is_replaced(&cluster)?;
     a_later_machine_joins(&cluster)?;
-    one_leaves_and_joins_again(&cluster)
+    one_leaves_and_joins_again(&cluster)?;
+    status_names_a_rejected_release(&cluster)
 }
 
 #[test]

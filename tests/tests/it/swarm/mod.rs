@@ -2,7 +2,7 @@
 //! Also tests that Docker's swarm commands work on a cluster that `rmachine` created.
 
 mod encryption;
-mod replicated;
+pub(crate) mod replicated;
 mod volumes;
 
 use std::time::Duration;

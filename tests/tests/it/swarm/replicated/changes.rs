@@ -78,7 +78,7 @@ fn a_volume_with_labels_of_its_own_is_backed_up_and_restored() -> Result<()> {
     shop.refuses(&format!("deploy --dry-run -p shop -f {}", file.display()), "has too little free space")?;
 
     here.docker(
-        "b",
+        MACHINES[1],
         &["volume", "create", "--label=rmachine.copies=2", "--label=rmachine.size=64M", "data"],
     )?;
     eventually("the volume is reported", TIMEOUT, || {
@@ -88,7 +88,7 @@ fn a_volume_with_labels_of_its_own_is_backed_up_and_restored() -> Result<()> {
     })?;
     shop.create_service("src=data,dst=/data")?;
     let [first, second] = shop.mirrored()?;
-    ensure!(first == "b");
+    ensure!(first == MACHINES[1]);
     shop.in_task("echo first >/data/note")?;
 
     bucket.start()?;

@@ -53,7 +53,7 @@ fn no_acknowledged_write_is_lost_with_either_machine() -> Result<()> {
 
     let acknowledged = shop.acknowledged()?;
     MACHINES.iter().try_for_each(|machine| cluster.pull_the_plug(machine))?;
-    here.rmachine(&["start", "a", "b", "c"])?;
+    here.rmachine(&[&["start"], &MACHINES[..]].concat())?;
     shop.mirrored()?;
     shop.has_rows(&acknowledged)
 }

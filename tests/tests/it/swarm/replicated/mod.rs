@@ -12,8 +12,9 @@ use anyhow::{Context as _, Result, ensure};
 use serde_json::Value;
 use system_tests::{Cluster, busybox, eventually};
 
+use crate::cluster::MACHINES;
+
 const TIMEOUT: Duration = Duration::from_secs(180);
-const MACHINES: [&str; 3] = ["a", "b", "c"];
 const CREATE: &str = "service create -d --no-resolve-image --stop-grace-period 0s --restart-delay 0s --name db \
     -p 7000:7000 --mount";
 const COMMAND: &str = "localhost:1/app nc -ll -p 7000 -e sh -c";
@@ -34,6 +35,16 @@ fn mount(name: &str, size: &str) -> String {
     format!("src={name},dst=/{name},volume-label=rmachine.copies=2,volume-label=rmachine.size={size}")
 }
 
+/// Cuts the power of a new volume's primary, which stays off. The cluster must consist of [`MACHINES`].
+pub(crate) fn a_volume_survives_a_power_cut(cluster: Cluster) -> Result<()> {
+    let mut shop = Shop::on(cluster)?;
+    shop.create_service(&mount("data", "32M"))?;
+    shop.start_client()?;
+    shop.serves("the start")?;
+    shop.cluster.pull_the_plug(&shop.primary()?)?;
+    shop.serves("a power cut of the primary")
+}
+
 impl Shop {
     fn open() -> Result<Self> {
         let mut shop = Self::with_mount(&mount("data", "64M"))?;
@@ -47,14 +58,18 @@ impl Shop {
     }
 
     fn without_service() -> Result<Self> {
-        let cluster = Cluster::create("demo", &MACHINES, &[])?;
+        Self::on(Cluster::create("demo", &MACHINES, &[])?)
+    }
+
+    fn on(cluster: Cluster) -> Result<Self> {
         let image = busybox(cluster.here.store())?;
         for machine in MACHINES {
             cluster.here.docker(machine, &["import", &image.to_string_lossy(), "localhost:1/app"])?;
         }
         eventually("all machines are managers", TIMEOUT, || {
-            let managers =
-                cluster.here.docker("a", &["node", "ls", "-f", "role=manager", "--format", "{{.Status}}"]);
+            let managers = cluster
+                .here
+                .docker(MACHINES[0], &["node", "ls", "-f", "role=manager", "--format", "{{.Status}}"]);
             managers.is_ok_and(|states| states.matches("Ready").count() == MACHINES.len())
         })?;
         Ok(Self { cluster, witness: "" })
@@ -62,14 +77,14 @@ impl Shop {
 
     fn create_service(&self, mount: &str) -> Result<()> {
         let words = CREATE.split_whitespace().chain([mount]).chain(COMMAND.split(' ')).chain([SERVER]);
-        self.cluster.here.docker("a", &Vec::from_iter(words)).map(drop)
+        self.cluster.here.docker(MACHINES[0], &Vec::from_iter(words)).map(drop)
     }
 
     /// Gives the service these mounts, in place of those at the same paths.
     fn update(&self, mounts: &[&str]) -> Result<()> {
         let mut words = vec!["service", "update", "-d", "--no-resolve-image", "db"];
         words.extend(mounts.iter().flat_map(|mount| ["--mount-add", mount]));
-        self.cluster.here.docker("a", &words).map(drop)
+        self.cluster.here.docker(MACHINES[0], &words).map(drop)
     }
 
     fn start_client(&mut self) -> Result<()> {
