@@ -25,6 +25,7 @@ pub(super) enum Part {
     Mesh,
     Moves,
     Backups,
+    Replication,
     Deploy,
     Idle,
     Apply,
@@ -56,6 +57,7 @@ impl Part {
             Self::Mesh => super::swarm::mesh_figures()?,
             Self::Moves => super::swarm::move_figures()?,
             Self::Backups => super::swarm::backup_figures()?,
+            Self::Replication => replication()?,
             Self::Deploy => super::swarm::deploy_figures()?,
             Self::Idle => super::swarm::idle_figures()?,
             Self::Apply => apply()?,
@@ -110,12 +112,29 @@ fn machine() -> Result<Value> {
 
 /// Measures an installation by running `install-bench`, which sets up the tests' network of bare computers.
 fn install() -> Result<Value> {
+    let mut bench = cargo::cargo(["run", "--quiet", "-p", "system-tests", "--bin", "install-bench"]);
+    let printed = cargo::output(with_image(&mut bench)?)?;
+    serde_json::from_str(&printed).context("install-bench printed no JSON")
+}
+
+/// Measures PostgreSQL on a replicated volume, and then with Patroni. Both need the system tests' database.
+fn replication() -> Result<Value> {
+    let measure = |name: &str| -> Result<Value> {
+        let mut test = cargo::cargo(["test", "--quiet", "-p", "system-tests", "--test", "it", "--"]);
+        test.args(["--ignored", "--nocapture", &format!("software::database::comparison::{name}")]);
+        let printed = cargo::output(with_image(&mut test)?)?;
+        let figures = printed.lines().find_map(|line| Some(line.split_once("figures:")?.1));
+        serde_json::from_str(figures.unwrap_or_default()).with_context(|| format!("{name} printed no JSON"))
+    };
+    Ok(json!({ "ours": measure("replicated_volume")?, "patroni": measure("patroni")? }))
+}
+
+/// Builds the image, and lets a program of the system tests find it.
+fn with_image(command: &mut Command) -> Result<&mut Command> {
     setup::run(&setup::Args { references: true })?;
     let release = image::build(&image::Args::default(), &mut Progress::new())?;
-    let mut bench = cargo::cargo(["run", "--quiet", "-p", "system-tests", "--bin", "install-bench"]);
-    bench.env("RMACHINE_BIN", image::rmachine()).env("RMACHINE_IMAGE", release.dir);
-    let printed = cargo::output(bench.env("PATH", setup::path_with_references()))?;
-    serde_json::from_str(&printed).context("install-bench printed no JSON")
+    command.env("RMACHINE_BIN", image::rmachine()).env("RMACHINE_IMAGE", release.dir);
+    Ok(command.env("PATH", setup::path_with_references()))
 }
 
 /// Times the demo in a fresh clone of the last commit, including the build. Debian's packages are already installed,

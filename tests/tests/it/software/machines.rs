@@ -28,6 +28,11 @@ impl Machines {
         Self::of(cluster, 6)
     }
 
+    /// Leaves all intervals as users have them, for a measurement.
+    pub fn without_slowdown(self) -> Self {
+        Self { slowdown: 1, ..self }
+    }
+
     /// Takes over a cluster whose machines are [`NODES`].
     pub fn of(cluster: Cluster, slowdown: u32) -> Result<Self> {
         let site = Self { cluster, dir: tempfile::tempdir()?, slowdown };

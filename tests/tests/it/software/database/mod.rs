@@ -2,6 +2,7 @@
 //! longest gap in writes for each fault.
 
 mod certificates;
+mod comparison;
 mod load;
 mod operator;
 mod replicated;

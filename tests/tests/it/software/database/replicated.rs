@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 
 use super::operator::{KVD_PORT, move_leader};
 use super::stack::{self, DIRECT_PORT, PROXY_PORT, query};
-use super::{Load, Report, import_image};
+use super::{Load, Report};
 use crate::software::{Machines, NODES, Site, until};
 
 const SERVER: &str = "PATH=$PATH:/usr/lib/postgresql/17/bin; cd /var/lib/postgresql; export PGDATA=$PWD/data
@@ -65,7 +65,7 @@ fn no_committed_row_is_lost_on_a_replicated_volume() -> Result<()> {
     let mut load = Load::start(&site)?;
     for round in (seed..).take(number("VOLUME_FAULTS", 50)?.try_into()?) {
         let (fault, copy) = FAULTS[usize::try_from(round)? % FAULTS.len()];
-        let machines = wait_for_copies(&site, |states| states == ["current"; 2])?;
+        let machines = mirrored(&site)?;
         std::thread::sleep(Duration::from_millis(round.wrapping_mul(2_654_435_761) % 3000));
         let began = Instant::now();
         let name = format!("{fault:?} of the {}", ["primary", "secondary"][copy]);
@@ -73,7 +73,7 @@ fn no_committed_row_is_lost_on_a_replicated_volume() -> Result<()> {
             .with_context(|| format!("{name}\n{}", stack::logs(&site)))?;
         println!("{name}: {pause:.1?} without writes, over after {:.0?}", began.elapsed());
     }
-    wait_for_copies(&site, |states| states == ["current"; 2])?;
+    mirrored(&site)?;
     let Report { rows, longest_pause } = load.finish(&site)?;
     println!("{rows} rows were committed and none is lost; at most {longest_pause:.1?} without writes");
     Ok(())
@@ -149,26 +149,37 @@ fn inject(
     }
 }
 
-fn deploy(site: &Machines) -> Result<()> {
-    std::thread::scope(|scope| {
-        let imports = NODES.map(|node| scope.spawn(move || import_image(site, node)));
-        imports.into_iter().try_for_each(|import| import.join().expect("an import does not panic"))
-    })?;
+pub(super) fn deploy(site: &Machines) -> Result<()> {
+    stack::import_everywhere(site)?;
     stack::create_tls_secret(site)?;
-    let create = format!(
-        "docker service create -d --no-resolve-image --name db_postgres --hostname db --user postgres --secret db-tls \
-         --stop-signal INT --restart-delay 0s -p {PROXY_PORT}:5432 -p {DIRECT_PORT}:5432 \
-         --mount src=data,dst=/var/lib/postgresql,volume-label=rmachine.copies=2,volume-label=rmachine.size=400M \
-         localhost/database:17 sh -ec '{SERVER}'"
+    let flags = format!(
+        "-p {PROXY_PORT}:5432 -p {DIRECT_PORT}:5432 \
+         --mount src=data,dst=/var/lib/postgresql,volume-label=rmachine.copies=2,volume-label=rmachine.size=400M"
     );
-    site.sh(NODES[0], &create)?;
+    create_server(site, "db_postgres", &flags)?;
     query(site, "create table if not exists rows (id text primary key)").map(drop)
+}
+
+/// Creates a service with a plain PostgreSQL. `flags` must mount its directory.
+pub(super) fn create_server(site: &Machines, name: &str, flags: &str) -> Result<()> {
+    let create = format!(
+        "docker service create -d --no-resolve-image --name {name} --hostname db --user postgres --secret db-tls \
+         --stop-signal INT --restart-delay 0s {flags} localhost/database:17 sh -ec '{SERVER}'"
+    );
+    site.sh(NODES[0], &create).map(drop)
+}
+
+/// Waits until both copies are current, and returns their machines, the primary first.
+pub(super) fn mirrored(site: &Machines) -> Result<[String; 2]> {
+    wait_for_copies(site, |states| states == ["current"; 2])
 }
 
 /// Returns the machine and the state of each copy, the primary first.
 fn copies(site: &Machines) -> Result<[(String, String); 2]> {
     let listing: Value = serde_json::from_str(&site.cluster.here.rmachine(&["volume", "ls", "--json"])?)?;
-    let text = |copy: usize, key| listing[0]["Copies"][copy][key].as_str().unwrap_or_default().to_owned();
+    let mut volumes = listing.as_array().into_iter().flatten();
+    let volume = volumes.find(|volume| volume["Name"] == "data").unwrap_or(&Value::Null);
+    let text = |copy: usize, key| volume["Copies"][copy][key].as_str().unwrap_or_default().to_owned();
     Ok([0, 1].map(|copy| (text(copy, "Machine"), text(copy, "State"))))
 }
 

@@ -29,16 +29,25 @@ const WAIT: Wait = Wait::up_to(TIMEOUT).backing_off_ms(2000, 8000, 4);
 
 /// Deploys the stack `db` with the output of `cluster cert issue`, and waits until it has all its members.
 pub fn deploy(site: &dyn Site, credentials: &str) -> Result<()> {
-    std::thread::scope(|scope| {
-        let imports = NODES.map(|node| scope.spawn(move || import_image(site, node)));
-        imports.into_iter().try_for_each(|import| import.join().expect("an import does not panic"))
-    })?;
     site.copy_example("database")?;
+    deploy_copy(site, credentials)
+}
+
+/// Deploys the copy of the example that is on the workstation.
+pub(super) fn deploy_copy(site: &dyn Site, credentials: &str) -> Result<()> {
+    import_everywhere(site)?;
     site.sh(NODES[0], &format!("echo '{PASSWORD}' | docker secret create db-password -"))?;
     create_tls_secret(site)?;
     deploy_with(site, credentials)?;
     check(site)?;
     query(site, "create table if not exists rows (id text primary key)").map(drop)
+}
+
+pub(super) fn import_everywhere(site: &dyn Site) -> Result<()> {
+    std::thread::scope(|scope| {
+        let imports = NODES.map(|node| scope.spawn(move || import_image(site, node)));
+        imports.into_iter().try_for_each(|import| import.join().expect("an import does not panic"))
+    })
 }
 
 /// Gives a node the stack's image.
