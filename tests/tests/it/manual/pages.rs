@@ -21,8 +21,8 @@ pub(super) struct Story {
     sections: &'static [&'static str],
 }
 
-const MACHINE: Story = Story { page: README, sections: &["rmachine"] };
-const CLUSTER: Story = Story { page: README, sections: &["Run a cluster"] };
+const MACHINE: Story = Story { page: README, sections: &["Run Docker on your workstation"] };
+const CLUSTER: Story = Story { page: README, sections: &["Lose a server, and keep the data"] };
 const KUBERNETES: Story = Story { page: README, sections: &["Run Kubernetes"] };
 const PROJECT: Story =
     Story { page: FIRST_HOUR, sections: &["Create a machine", "Run a Compose project", "Day to day"] };
