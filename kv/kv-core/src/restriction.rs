@@ -111,7 +111,7 @@ impl Restriction {
             Some(writable) if wanted != Type::Read && !covers(writable.iter(), range) => {
                 Err(OpError::Restricted(format!(
                     "{} may not write `{}`, which is outside the open prefixes; an administrator opens one with \
-                     `rmachine cluster harden CLUSTER --worker-prefix PREFIX`",
+                     `rmachine cluster harden --cluster NAME --worker-prefix PREFIX`",
                     self.who,
                     range.start().escape_ascii()
                 )))

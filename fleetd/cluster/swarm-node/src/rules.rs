@@ -133,7 +133,7 @@ pub async fn verify(client: &Client, authority: &Authority) -> Result<()> {
         if tasks.is_ok() || units.is_ok() {
             bail!(
                 "the store at {url} lets workers write tasks or units, so any worker could obtain this secret: \
-                 run `rmachine upgrade` for that machine, or give its kvd the rules of docs/reference/security.md"
+                 run `rmachine upgrade` for that machine, or give its kvd the rules in `rmachine manual reference/security`"
             );
         }
     }

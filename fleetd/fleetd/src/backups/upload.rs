@@ -117,7 +117,7 @@ fn check_owner(backups: &[Backup], record: &Record, location: &Location) -> Resu
     anyhow::ensure!(
         backups.is_empty() || backups.iter().any(|backup| backup.swarm() == Some(record.swarm.id.as_str())),
         "the backups there are of another cluster; continue that one with \
-         `rmachine cluster restore NAME {location} --key FILE`, or choose another prefix"
+         `rmachine cluster restore --cluster NAME {location} --key FILE`, or choose another prefix"
     );
     Ok(())
 }

@@ -135,7 +135,9 @@ impl Version {
         if let Some(end) = row(minor).map(|row| row.end_of_support).filter(|end| *end < day_of(now)) {
             let advice = match pinned_release(minor + 1) {
                 Some(next) => {
-                    format!("run `rmachine cluster kubernetes {cluster} --kubernetes-version {next}`")
+                    format!(
+                        "run `rmachine cluster kubernetes --cluster {cluster} --kubernetes-version {next}`"
+                    )
                 }
                 None => "a newer rmachine knows the next version".to_owned(),
             };
@@ -236,7 +238,7 @@ mod tests {
         assert_eq!(
             version(34).warning("k", at(date!(2026 - 10 - 28))).unwrap(),
             "Kubernetes 1.34 has had no security fixes since 2026-10-27: run \
-             `rmachine cluster kubernetes k --kubernetes-version v1.35.8`"
+             `rmachine cluster kubernetes --cluster k --kubernetes-version v1.35.8`"
         );
         let newest = version(MINORS[MINORS.len() - 1].number);
         assert!(newest.warning("k", at(date!(2099 - 01 - 01))).unwrap().contains("a newer rmachine"));

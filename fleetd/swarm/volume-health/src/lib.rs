@@ -178,8 +178,8 @@ impl Listing {
         if !self.volumes.iter().any(|status| needs_backups(&status.volume)) {
             return None;
         }
-        let set =
-            format!("rmachine cluster backups set {}", if cluster.is_empty() { "NAME" } else { cluster });
+        let flag = if cluster.is_empty() { String::new() } else { format!(" --cluster {cluster}") };
+        let set = format!("rmachine cluster backups set{flag}");
         Some(match self.uploads {
             Uploads::NoBucket => format!(
                 "volumes are not backed up, because the cluster uploads to no bucket: see `{set} --help`"

@@ -95,7 +95,7 @@ fn without_a_schedule_a_lack_of_backups_gets_advice_but_is_no_problem() {
     status.volume.last_backup = None;
     for (uploads, text) in [
         (Uploads::NoBucket, "no bucket"),
-        (Uploads::Off, "`rmachine cluster backups set demo --volumes on`"),
+        (Uploads::Off, "`rmachine cluster backups set --cluster demo --volumes on`"),
         (Uploads::On { every_seconds: 0 }, "--every"),
     ] {
         assert_eq!(problems(&status, uploads), [""; 0]);

@@ -98,7 +98,10 @@ fn a_volume_moves(cloud: &Cloud) {
 
 fn a_backup_undoes_a_mistake(cloud: &Cloud) {
     cloud.ok(&format!("cat >> cluster.yaml <<END\n{BACKUPS}\n  volumes: off\nEND\n{APPLY}"));
-    cloud.prints("rmachine status --cluster prod", "`rmachine cluster backups set prod --volumes on`");
+    cloud.prints(
+        "rmachine status --cluster prod",
+        "`rmachine cluster backups set --cluster prod --volumes on`",
+    );
     // A file that is silent about volumes leaves the cluster's choice alone.
     cloud.ok(&format!("sed -i '/volumes: off/d' cluster.yaml; echo '  keep: 9' >> cluster.yaml; {APPLY}"));
     cloud.prints("rmachine cluster backups set prod", "volumes: off");
