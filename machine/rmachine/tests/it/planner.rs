@@ -13,9 +13,9 @@ const PLANNED: &str = "apply, kill, pause, reinstall, restart, restore, rm, stop
 
 /// The commands that stop no machine and delete none. A group's name stands for its commands.
 const OTHERS: &str = "active, clone, completion, config, console, create, dashboard, deploy, df, discovery, doctor, \
-    driver, env, etcdctl, export, fleetctl, gc, image, import, inspect, ip, kubeconfig, kvctl, logs, ls, migrate, \
-    monitoring, mount, port, provision, prune, pxe, regenerate-certs, relocate, rename, resume, scp, set, snapshots, \
-    ssh, ssh-config, start, status, swarm, url, use, version, volume, \
+    driver, env, etcdctl, export, fleetctl, gc, image, import, inspect, ip, kubeconfig, kvctl, logs, ls, manual, \
+    migrate, monitoring, mount, port, provision, prune, pxe, regenerate-certs, relocate, rename, resume, scp, set, \
+    snapshots, ssh, ssh-config, start, status, swarm, url, use, version, volume, \
     snapshot create, snapshot ls, snapshot rm, \
     cluster address, cluster audit, cluster backup, cluster backups, cluster cert, cluster create, cluster export, \
     cluster hand-over, cluster join, cluster kubernetes, cluster login, cluster logout, cluster ls, \
