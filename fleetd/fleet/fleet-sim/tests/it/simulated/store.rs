@@ -50,6 +50,13 @@ impl Core {
         events.iter().any(|event| event.r#type == EventType::Delete as i32)
     }
 
+    /// Returns the revision at which a key was last written, even if it is deleted by now, or 0 if it never was.
+    pub(crate) fn last_put(&self, key: &str) -> i64 {
+        let events = self.events(0, key.as_bytes(), &[]);
+        let put = events.into_iter().rfind(|event| event.r#type == EventType::Put as i32);
+        put.and_then(|event| event.kv).map_or(0, |pair| pair.mod_revision)
+    }
+
     /// Returns the events for the key range given by `key` and `end`, starting at the revision `from`.
     pub(crate) fn events(&self, from: i64, key: &[u8], end: &[u8]) -> Vec<Event> {
         let of_pair = |event: &Event| event.kv.as_ref().map_or(0, |pair| pair.mod_revision);

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use fleet_agent::{Ledger, ManagerError, UnitManager, UnitStatus};
-use fleet_registry::{DEFAULT_PREFIX, MachineRecord, Registry};
+use fleet_registry::{DEFAULT_PREFIX, Key, Keys, MachineRecord, Registry};
 use fleet_unit::UnitName;
 use fleetd::parts::{Agent, Metrics, keep_registered, schedule};
 use kv_client::Dialer;
@@ -88,12 +88,14 @@ impl World {
 
     fn started(&self, machine: &str, name: &UnitName, fence: i64) {
         // `given_up` checks whether the other machine has lost its registration since it got the unit. If the unit was
-        // moved off that machine while the machine was alive, only a loss since the move counts, because the new
-        // machine must wait until the old one has released the unit or is lost.
+        // moved off that machine while the machine was registered, only a loss since its last report of the unit
+        // counts. The new machine must wait for that report to go, and a machine that returns registers before it
+        // reports again.
         let assigned = self.store.look().text(&format!("{DEFAULT_PREFIX}/schedule/{machine}/{name}"));
         let given_up = |other: &str, theirs: i64| {
             let was_taken = assigned.contains(&format!("\"from\":\"{other}\""));
-            let since = if was_taken { fence } else { theirs };
+            let state = Keys::new(DEFAULT_PREFIX).text(&Key::State(other.to_owned(), name.clone()));
+            let since = if was_taken { self.store.look().last_put(&state).max(theirs) } else { theirs };
             self.store.look().was_deleted_since(&format!("{DEFAULT_PREFIX}/machine/{other}"), since)
         };
         let mut inner = self.inner();
