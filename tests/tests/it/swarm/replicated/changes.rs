@@ -1,6 +1,6 @@
 //! Tests that a volume keeps its data while it is converted, grows, is restored, moves, and is converted back.
 
-use anyhow::{Result, ensure};
+use anyhow::{Context as _, Result, ensure};
 use system_tests::{eventually, ran};
 
 use super::{MACHINES, Shop, TIMEOUT, mount};
@@ -75,7 +75,11 @@ fn a_volume_with_labels_of_its_own_is_backed_up_and_restored() -> Result<()> {
     let stack = "{services: {db: {image: 'localhost:1/app', volumes: ['big:/big']}}, \
         volumes: {big: {labels: {rmachine.copies: '2', rmachine.size: 4T}}}}";
     std::fs::write(&file, stack)?;
-    shop.refuses(&format!("deploy --dry-run -p shop -f {}", file.display()), "has too little free space")?;
+    let client = test_kit::installed("docker-current").context("no docker-current")?.canonicalize()?;
+    std::os::unix::fs::symlink(client.with_file_name("cli-plugins"), here.store().join("cli-plugins"))?;
+    let mut plan = here.command(&["deploy", "--dry-run", "-p", "shop", "-f", &file.to_string_lossy()]);
+    let refusal = ran(plan.env("DOCKER_CONFIG", here.store()))?.stderr;
+    ensure!(refusal.contains("has too little free space"), "{refusal}");
 
     here.docker(
         MACHINES[1],

@@ -26,7 +26,7 @@ fn planned_work_is_a_handover_and_no_command_harms_the_volume() -> Result<()> {
     here.rmachine(&["volume", "move", "data", &second])?;
     shop.serves("a move")?;
     ensure!(shop.mirrored()? == [second.as_str(), &first]);
-    here.as_root(&first, "docker container prune -f && docker volume prune -af")?;
+    here.as_root(&first, "docker container prune -f && docker volume prune -f")?;
     here.docker(&first, &["node", "update", "--availability", "drain", &second])?;
     eventually("the drain hands the volume over", TIMEOUT, || {
         shop.mirrored().is_ok_and(|it| it[0] == first)
