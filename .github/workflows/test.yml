@@ -20,7 +20,7 @@ jobs:
     timeout-minutes: 120
     container:
       # The tests need root on Debian 12.
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       # Privileges give it namespaces, mounts and the runner's /dev/kvm. The engine's tests need the root of the cgroup
       # hierarchy, and a /tmp that is not on overlayfs.
       options: --privileged --init --cgroupns=host --shm-size=4g --volume /tmp

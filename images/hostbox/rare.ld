@@ -2,9 +2,8 @@
 OVERWRITE_SECTIONS {
   .text : {
     *(SORT_BY_NAME(.text.unlikely.*))
-    *(SORT_BY_NAME(.text.*core..fmt..Debug*))
-    *(SORT_BY_NAME(.text.*core..error..Error*))
-    *(SORT_BY_NAME(.text._ZN4core5error*))
+    *(SORT_BY_NAME(.text.*5Debug3fmt*))
+    *(SORT_BY_NAME(.text.*5error5Error*))
     *(.text .text.*)
   }
 }

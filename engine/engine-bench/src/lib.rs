@@ -63,7 +63,6 @@ struct Args {
 }
 
 /// Runs the benchmark with the given command line.
-#[must_use]
 pub fn run(args: Vec<OsString>) -> ExitCode {
     let args = match Args::try_parse_from(args) {
         Ok(args) => args,

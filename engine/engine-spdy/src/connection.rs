@@ -48,7 +48,7 @@ pub(crate) struct Connection {
 }
 
 enum Reader {
-    Spdy(spdy::Reader),
+    Spdy(Box<spdy::Reader>),
     /// A WebSocket reader and the stream number of its current message.
     WebSocket(websocket::Reader, Option<u8>),
 }
@@ -98,10 +98,10 @@ impl Connection {
         let read: BoxRead = Box::new(BufReader::new(read));
         let is_tunneled = protocol.starts_with(TUNNEL);
         let (transport, reader) = match transport {
-            Transport::Spdy => (transport, Reader::Spdy(spdy::Reader::new(Source::Plain(read)))),
+            Transport::Spdy => (transport, Reader::Spdy(Box::new(spdy::Reader::new(Source::Plain(read))))),
             Transport::WebSocket if is_tunneled => {
                 let source = Source::Tunnel(websocket::Reader::new(read), VecDeque::new());
-                (Transport::Spdy, Reader::Spdy(spdy::Reader::new(source)))
+                (Transport::Spdy, Reader::Spdy(Box::new(spdy::Reader::new(source))))
             }
             Transport::WebSocket => (transport, Reader::WebSocket(websocket::Reader::new(read), None)),
         };

@@ -42,7 +42,6 @@ fn typed(message: &str) -> String {
 }
 
 /// Runs one command.
-#[must_use]
 pub fn run(args: Vec<OsString>) -> ExitCode {
     if let Some(code) = tunnel::answer(&args) {
         return ExitCode::from(code);

@@ -69,7 +69,6 @@ pub fn command() -> clap::Command {
 }
 
 /// Runs the daemon until it is signalled to end.
-#[must_use]
 pub fn run(args: Vec<OsString>) -> ExitCode {
     let cli = match config::Cli::try_parse_from(args.into_iter().map(as_here)) {
         Ok(cli) => cli,

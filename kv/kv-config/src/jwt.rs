@@ -12,7 +12,6 @@ use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD as BASE64};
 use ring::hmac;
 use rustls::{
     SignatureScheme,
-    crypto::ring::default_provider,
     pki_types::{
         CertificateDer, PrivateKeyDer, SignatureVerificationAlgorithm, SubjectPublicKeyInfoDer,
         pem::PemObject,
@@ -189,7 +188,7 @@ impl Key {
             return Ok(Self::Pair { scheme, half, private: None, public });
         };
         let key = PrivateKeyDer::from_pem_slice(&read(&path)?).ok();
-        let key = key.and_then(|key| default_provider().key_provider.load_private_key(key).ok());
+        let key = key.and_then(|key| net_tls::provider().key_provider.load_private_key(key).ok());
         let key = key.filter(|key| key.choose_scheme(&[scheme]).is_some());
         let key = key.ok_or_else(|| unusable(&path, "private"))?;
         let public = key.public_key().and_then(|key| bits(&key)).ok_or_else(|| unusable(&path, "private"))?;
@@ -218,7 +217,7 @@ impl Key {
                     Some(half) if signature.len() == 2 * half => ecdsa::der(signature),
                     Some(_) => return false,
                 };
-                let known = default_provider().signature_verification_algorithms.mapping;
+                let known = net_tls::provider().signature_verification_algorithms.mapping;
                 let algorithms: &[&dyn SignatureVerificationAlgorithm] =
                     known.iter().find(|(known, _)| known == scheme).map_or(&[], |(_, algorithms)| algorithms);
                 algorithms.iter().any(|way| way.verify_signature(public, signed_part, &signature).is_ok())

@@ -15,7 +15,7 @@ use kv_api::{
 };
 use kv_config::{Restrictions, Scope};
 use kv_core::{Caller, OpError, Restriction, Rights, View};
-use rand::{Rng as _, distr::Alphanumeric};
+use rand::{RngExt as _, distr::Alphanumeric};
 use sha2::{Digest as _, Sha256};
 use tonic::{Request, Status};
 

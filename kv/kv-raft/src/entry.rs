@@ -6,7 +6,7 @@ use bytes::Bytes;
 use serde::{Serialize, de::DeserializeOwned};
 
 pub(crate) fn encode<T: Serialize>(value: &T) -> io::Result<Bytes> {
-    postcard::to_stdvec(value).map(Bytes::from).map_err(io::Error::other)
+    postcard::to_vec(value).map(Bytes::from).map_err(io::Error::other)
 }
 
 pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> io::Result<T> {
@@ -19,7 +19,7 @@ pub(crate) fn decode_with_trailer<T: DeserializeOwned>(bytes: &[u8]) -> io::Resu
 }
 
 pub(crate) fn encode_with_trailer<T: Serialize>(value: &T, trailer: &[u8]) -> io::Result<Bytes> {
-    let mut bytes = postcard::to_stdvec(value).map_err(io::Error::other)?;
+    let mut bytes = postcard::to_vec(value).map_err(io::Error::other)?;
     bytes.extend_from_slice(trailer);
     Ok(bytes.into())
 }

@@ -10,13 +10,14 @@ use std::{
 };
 
 use bytes::Bytes;
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
+use openraft::raft::AppendEntriesRequest;
 use tokio::sync::oneshot;
 
 use crate::{
     Node, TypeConfig,
     entry::{decode_with_trailer, encode_with_trailer},
     types::{LogId, Vote},
+    wire::{AppendAnswer, last_entry},
 };
 
 /// A leader's vote, and the last entry that this member reported to that leader as synced. The report stays valid,
@@ -46,19 +47,19 @@ impl Node {
             return Err(io::Error::other("the member's disk is full"));
         }
         let vote = request.vote;
-        let last = request.entries.last().map(|entry| entry.log_id).or(request.prev_log_id);
+        let last = last_entry(&request);
         let answer = tokio::select! {
             // The core must get the request in either case: it renews the leader's lease, and commits entries.
             biased;
-            answer = self.inner.raft.append_entries(request) => answer.map_err(io::Error::other)?,
+            answer = self.inner.raft.append_entries(request) => AppendAnswer::new(answer.map_err(io::Error::other)?, last),
             true = self.still_follows(vote), if self.inner.acknowledged.covers(vote, last) => {
-                AppendEntriesResponse::Success
+                AppendAnswer::Success
             }
         };
-        if matches!(answer, AppendEntriesResponse::Success) {
+        if matches!(answer, AppendAnswer::Success) {
             self.inner.acknowledged.add(vote, last);
         }
-        if !matches!(answer, AppendEntriesResponse::HigherVote(_)) {
+        if !matches!(answer, AppendAnswer::HigherVote(_)) {
             self.heard_leader(vote.leader_id.term);
             self.inner.space.leader_reported(trailer);
         }

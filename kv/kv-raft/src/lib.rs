@@ -9,8 +9,8 @@
 //! disks. The caller supplies the [`Transport`] and the disk, so simulations can replace both.
 //!
 //! # Which openraft, and issue 2116
-//! openraft is pinned to 0.10.0-alpha.37. Version 0.9.25 awaits each append's sync before it replicates, and lacks
-//! pre-vote, leadership transfer and lease reads. In openraft#2116, the core panics when a purge passes the start of a
+//! openraft is pinned, because some of its types are stored and sent as they are. Before you change the version, compare
+//! their layouts, and keep any that changed in `wire`. In openraft#2116, the core panics when a purge passes the start of a
 //! queued apply. The panic requires an automatic purge close to the applied index, so automatic purges are off here.
 //! `flush` purges explicitly, and normally keeps [`KEPT_ENTRIES`] entries before the durable index. On a full disk it
 //! purges up to the durable index, which is safe because no queued apply starts before that index. A node that stops
@@ -42,6 +42,7 @@ pub mod timing;
 mod transfers;
 mod tuning;
 mod types;
+mod wire;
 
 pub use flush::KEPT_ENTRIES;
 pub use log::{LogStore, Mode};

@@ -59,15 +59,19 @@ impl Deferring {
 
     /// Syncs the file. A failed sync must not be retried. The error therefore never has the kind `StorageFull`, which
     /// would cause a retry.
-    fn sync_file(&self) -> io::Result<()> {
-        self.file.sync_data().map_err(io::Error::other)
+    fn sync_file(&self) -> Result<(), BackendError> {
+        self.file.sync_data().map_err(|error| io::Error::other(io::Error::from(error)).into())
     }
 
-    fn perform(&self, now: impl FnOnce() -> io::Result<()>, later: impl FnOnce() -> Step) -> io::Result<()> {
+    fn perform(
+        &self,
+        now: impl FnOnce() -> Result<(), BackendError>,
+        later: impl FnOnce() -> Step,
+    ) -> Result<(), BackendError> {
         if self.waiting().is_empty() {
             match now().map_err(one_kind_of_full) {
                 Err(error) if error.kind() == io::ErrorKind::StorageFull => {}
-                done => return done,
+                done => return Ok(done?),
             }
         }
         self.waiting_mut().push_back(later());
@@ -83,7 +87,8 @@ impl Deferring {
     }
 }
 
-fn one_kind_of_full(error: io::Error) -> io::Error {
+fn one_kind_of_full(error: BackendError) -> io::Error {
+    let error = io::Error::from(error);
     match error.kind() {
         io::ErrorKind::QuotaExceeded => io::Error::new(io::ErrorKind::StorageFull, error),
         _ => error,
@@ -91,7 +96,7 @@ fn one_kind_of_full(error: io::Error) -> io::Error {
 }
 
 impl StorageBackend for Deferring {
-    fn len(&self) -> io::Result<u64> {
+    fn len(&self) -> Result<u64, BackendError> {
         let waiting = self.waiting();
         Ok(waiting.iter().fold(self.file.len()?, |length, step| match step {
             Step::Write(offset, data) => length.max(offset + data.len() as u64),
@@ -100,7 +105,7 @@ impl StorageBackend for Deferring {
         }))
     }
 
-    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
         let waiting = self.waiting();
         if waiting.is_empty() {
             return self.file.read(offset, out);
@@ -125,19 +130,19 @@ impl StorageBackend for Deferring {
         Ok(())
     }
 
-    fn set_len(&self, length: u64) -> io::Result<()> {
+    fn set_len(&self, length: u64) -> Result<(), BackendError> {
         self.perform(|| self.file.set_len(length), || Step::SetLen(length))
     }
 
-    fn sync_data(&self) -> io::Result<()> {
+    fn sync_data(&self) -> Result<(), BackendError> {
         self.perform(|| self.sync_file(), || Step::Sync)
     }
 
-    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+    fn write(&self, offset: u64, data: &[u8]) -> Result<(), BackendError> {
         self.perform(|| self.file.write(offset, data), || Step::Write(offset, Bytes::copy_from_slice(data)))
     }
 
-    fn close(&self) -> io::Result<()> {
+    fn close(&self) -> Result<(), BackendError> {
         self.file.close()
     }
 
@@ -158,7 +163,9 @@ impl StorageBackend for Deferring {
 mod tests {
     use std::sync::atomic::{AtomicI64, Ordering};
 
-    use redb::{Database, ReadableDatabase as _, TableDefinition, backends::InMemoryBackend};
+    use redb::{
+        Database, ReadableDatabase as _, ReadableTable as _, TableDefinition, backends::InMemoryBackend,
+    };
 
     use super::*;
 
@@ -172,25 +179,25 @@ mod tests {
     }
 
     impl StorageBackend for Small {
-        fn len(&self) -> io::Result<u64> {
+        fn len(&self) -> Result<u64, BackendError> {
             self.backend.len()
         }
 
-        fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+        fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
             if out.is_empty() { Ok(()) } else { self.backend.read(offset, out) }
         }
 
-        fn set_len(&self, length: u64) -> io::Result<()> {
+        fn set_len(&self, length: u64) -> Result<(), BackendError> {
             self.backend.set_len(length)
         }
 
-        fn sync_data(&self) -> io::Result<()> {
+        fn sync_data(&self) -> Result<(), BackendError> {
             Ok(())
         }
 
-        fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+        fn write(&self, offset: u64, data: &[u8]) -> Result<(), BackendError> {
             if self.writes_left.fetch_sub(1, Ordering::Relaxed) <= 0 {
-                return Err(io::ErrorKind::StorageFull.into());
+                return Err(io::Error::from(io::ErrorKind::StorageFull).into());
             }
             self.backend.write(offset, data)
         }

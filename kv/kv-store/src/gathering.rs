@@ -11,7 +11,7 @@ use std::{
     sync::{Mutex, MutexGuard, PoisonError},
 };
 
-use redb::StorageBackend;
+use redb::{BackendError, StorageBackend};
 
 const MAX_COLLECTED: usize = 4 << 20;
 /// The size at which no more adjacent writes are merged into one write call. The kernel would cache a larger write in
@@ -87,23 +87,23 @@ fn write_run(mut file: &File, start: u64, mut run: &mut [IoSlice<'_>]) -> io::Re
 }
 
 impl StorageBackend for Gathering {
-    fn len(&self) -> io::Result<u64> {
+    fn len(&self) -> Result<u64, BackendError> {
         Ok(self.flushed()?.file.metadata()?.len())
     }
 
-    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
-        self.flushed()?.file.read_exact_at(out, offset)
+    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
+        Ok(self.flushed()?.file.read_exact_at(out, offset)?)
     }
 
-    fn set_len(&self, length: u64) -> io::Result<()> {
-        self.flushed()?.file.set_len(length)
+    fn set_len(&self, length: u64) -> Result<(), BackendError> {
+        Ok(self.flushed()?.file.set_len(length)?)
     }
 
-    fn sync_data(&self) -> io::Result<()> {
-        self.flushed()?.file.sync_data()
+    fn sync_data(&self) -> Result<(), BackendError> {
+        Ok(self.flushed()?.file.sync_data()?)
     }
 
-    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+    fn write(&self, offset: u64, data: &[u8]) -> Result<(), BackendError> {
         if data.is_empty() {
             return Ok(());
         }
@@ -117,8 +117,8 @@ impl StorageBackend for Gathering {
         Ok(())
     }
 
-    fn close(&self) -> io::Result<()> {
-        self.lock().flush()
+    fn close(&self) -> Result<(), BackendError> {
+        Ok(self.lock().flush()?)
     }
 }
 

@@ -84,7 +84,7 @@ impl Open {
     fn new(path: &Path, cache_bytes: usize, verify: bool) -> Result<Self, redb::DatabaseError> {
         let file = File::options().read(true).write(true).create(true).truncate(false).open(path)?;
         let last_handle = LateClose::new(file.try_clone()?);
-        let file = Deferring::new(FileBackend::new(file)?).closed_by(last_handle);
+        let file = Deferring::new(FileBackend::new(file)).closed_by(last_handle);
         let mut builder = Database::builder();
         builder.set_cache_size(cache_bytes).set_check_integrity_on_open(verify);
         let database = Arc::new(RwLock::new(builder.create_with_backend(file.clone())?));

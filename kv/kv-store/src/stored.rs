@@ -8,7 +8,9 @@ use std::{
 
 use bytes::Bytes;
 use kv_core::{Backend, Pairs, Visit};
-use redb::{CompactionError, Database, ReadOnlyTable, ReadableDatabase as _};
+use redb::{
+    CompactionError, CompactionMode, Database, ReadOnlyTable, ReadableDatabase as _, ReadableTable as _,
+};
 
 use crate::redb_store::{TABLE, failed};
 
@@ -40,7 +42,7 @@ impl Stored {
         let mut held = self.contents.write().unwrap_or_else(PoisonError::into_inner);
         let mut database = self.database.write().unwrap_or_else(PoisonError::into_inner);
         *held = Contents::Closed;
-        let done = match database.compact() {
+        let done = match database.compact(CompactionMode::Balanced) {
             Ok(_) => true,
             Err(CompactionError::TransactionInProgress) => false,
             Err(error) => return Err(failed(error)),
@@ -82,8 +84,11 @@ impl Backend for Stored {
     }
 
     fn scan(&self, start: &[u8], end: &[u8]) -> io::Result<Pairs<'_>> {
-        let range =
-            if start < end { self.read(|table| table.range(start..end).map_err(failed))? } else { None };
+        let range = if start < end {
+            self.read(|table| table.range_owned(start..end).map_err(failed))?
+        } else {
+            None
+        };
         let Some(mut range) = range else { return Ok(Box::new(std::iter::empty())) };
         Ok(Box::new(std::iter::from_fn(move || {
             let next = guarded(|| {
@@ -102,8 +107,11 @@ impl Backend for Stored {
     }
 
     fn each(&self, start: &[u8], end: &[u8], visit: &mut Visit<'_>) -> io::Result<()> {
-        let range =
-            if start < end { self.read(|table| table.range(start..end).map_err(failed))? } else { None };
+        let range = if start < end {
+            self.read(|table| table.range_owned(start..end).map_err(failed))?
+        } else {
+            None
+        };
         guarded(|| {
             for pair in range.into_iter().flatten() {
                 let (key, value) = pair.map_err(failed)?;

@@ -119,7 +119,8 @@ async fn clean_up(session: &Session, options: &Options, prefix: &str) -> Result<
         say!("Compacted with revision {revision}");
     }
     if options.auto_defrag {
-        cluster::defrag(session, false).await?;
+        // A member that could not be defragmented has been reported, and does not change the result of the check.
+        let _ = cluster::defrag(session, false).await?;
     }
     Ok(())
 }

@@ -227,7 +227,7 @@ pub(crate) async fn endpoint(
     }
 }
 
-fn hashes(out: Output, found: &[(String, HashKvResponse)]) -> Result<ExitCode, CliError> {
+fn hashes(out: Output, found: &[(String, HashKvResponse)]) -> Result<(), CliError> {
     let rows: Vec<Vec<String>> =
         found.iter().map(|(endpoint, reply)| vec![endpoint.clone(), reply.hash.to_string()]).collect();
     match out.format {
@@ -253,7 +253,7 @@ fn hashes(out: Output, found: &[(String, HashKvResponse)]) -> Result<ExitCode, C
         }
         Format::Protobuf => return Err(out.unsupported()),
     }
-    Ok(ExitCode::SUCCESS)
+    Ok(())
 }
 
 struct Health {

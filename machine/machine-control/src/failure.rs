@@ -136,10 +136,15 @@ impl Failure {
 
     /// Prints the failure on stderr, and returns the exit code.
     pub fn print(&self) -> ExitCode {
+        self.report();
+        ExitCode::from(self.code)
+    }
+
+    /// Prints the failure on stderr, for a command that goes on.
+    pub fn report(&self) {
         if !self.message.is_empty() {
             eprintln!("{}", self.text());
         }
-        ExitCode::from(self.code)
     }
 
     fn text(&self) -> String {

@@ -5,11 +5,19 @@ use std::thread;
 
 use crate::failure::Failure;
 
-/// Runs a task for all these machines in parallel, and combines the failures.
+/// Runs [`try_each`] as a whole command, and returns the command's exit code.
 pub fn each<N: Sync>(
     names: &[N],
     work: impl Fn(&N) -> Result<(), Failure> + Sync,
 ) -> Result<ExitCode, Failure> {
+    try_each(names, work).map(|()| ExitCode::SUCCESS)
+}
+
+/// Runs a task for all these machines in parallel, and combines the failures.
+pub fn try_each<N: Sync>(
+    names: &[N],
+    work: impl Fn(&N) -> Result<(), Failure> + Sync,
+) -> Result<(), Failure> {
     let results: Vec<Result<(), Failure>> = match names {
         [name] => vec![work(name)],
         names => thread::scope(|scope| {
@@ -22,7 +30,7 @@ pub fn each<N: Sync>(
     };
     match Failure::join(results.into_iter().filter_map(Result::err).collect()) {
         Some(failure) => Err(failure),
-        None => Ok(ExitCode::SUCCESS),
+        None => Ok(()),
     }
 }
 

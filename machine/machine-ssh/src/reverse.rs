@@ -169,8 +169,10 @@ mod tests {
     async fn a_server_reaches_only_what_was_requested() {
         let private_key = KeyPair::generate("").unwrap().private;
         let keys = vec![PrivateKey::from_openssh(&private_key).unwrap()];
-        let config =
-            Arc::new(server::Config { keys, auth_rejection_time: Duration::ZERO, ..Default::default() });
+        let mut config = server::Config::default();
+        config.keys = keys;
+        config.auth_rejection_time = Duration::ZERO;
+        let config = Arc::new(config);
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         let target = Target { address, user: "u".into(), private_key, host_key: None, limit: CONNECT_LIMIT };

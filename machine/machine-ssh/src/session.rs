@@ -147,11 +147,9 @@ impl Session {
         let routes = Arc::new(Routes::new());
         let verifier =
             Client { pinned: target.host_key.clone(), seen: Arc::clone(&seen), routes: Arc::clone(&routes) };
-        let config = client::Config {
-            keepalive_interval: Some(Duration::from_secs(15)),
-            nodelay: true,
-            ..client::Config::default()
-        };
+        let mut config = client::Config::default();
+        config.keepalive_interval = Some(Duration::from_secs(15));
+        config.nodelay = true;
         let mut handle = client::connect_stream(Arc::new(config), stream, verifier).await.map_err(
             |error| match error {
                 russh::Error::UnknownKey => SshError::HostKey(address),

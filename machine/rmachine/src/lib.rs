@@ -55,7 +55,6 @@ fn with_all_commands() -> clap::Command {
 }
 
 /// Runs `rmachine` with these arguments, the first being the program's name.
-#[must_use]
 pub fn run(mut args: Vec<OsString>) -> ExitCode {
     if guide::asks_for_all(&args) {
         put!("{}", with_all_commands().render_help());

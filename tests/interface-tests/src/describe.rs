@@ -2,8 +2,8 @@
 
 use syn::punctuated::Punctuated;
 use syn::{
-    Attribute, Fields, FnArg, ImplItem, Item, ItemEnum, ItemImpl, ItemTrait, Path, ReturnType, Signature,
-    Token, TraitItem, TypeParamBound,
+    Attribute, Fields, FnArg, ImplItem, Item, ItemEnum, ItemImpl, ItemTrait, Path, Receiver, ReceiverKind,
+    ReturnType, Safety, Signature, Token, TraitItem, Type, TypeParamBound,
 };
 
 use crate::modules::is_public;
@@ -37,7 +37,7 @@ pub(crate) fn implementation(block: &ItemImpl, spelling: Spelling<'_>) -> Vec<St
     };
     // The outline has kept only the public members, and the associated types of a trait implementation.
     let members = block.items.iter().filter_map(member);
-    let Some((_, path, _)) = &block.trait_ else { return members.collect() };
+    let Some((path, _)) = &block.trait_ else { return members.collect() };
     let name = spelling.of_path(path).replace("Deserialize<'de>", "Deserialize");
     if name == "Drop" || name.contains(PRIVATE) {
         return Vec::new();
@@ -141,9 +141,18 @@ fn method(of: &Signature, spelling: Spelling<'_>) -> String {
     format!("fn {}{}", of.ident, signature(of, spelling))
 }
 
+/// Returns the type that a `self` parameter stands for, such as `&mut Self`.
+fn type_of(receiver: &Receiver) -> Type {
+    match &receiver.kind {
+        ReceiverKind::Reference(_, lifetime, mutability) => syn::parse_quote!(& #lifetime #mutability Self),
+        ReceiverKind::Typed(_, written) => (**written).clone(),
+        _ => syn::parse_quote!(Self),
+    }
+}
+
 fn signature(of: &Signature, spelling: Spelling<'_>) -> String {
     let inputs = of.inputs.iter().map(|input| match input {
-        FnArg::Receiver(receiver) => spelling.of_type(&receiver.ty).replace("Self", "self"),
+        FnArg::Receiver(receiver) => spelling.of_type(&type_of(receiver)).replace("Self", "self"),
         FnArg::Typed(typed) => spelling.of_type(&typed.ty),
     });
     let mut line =
@@ -152,6 +161,6 @@ fn signature(of: &Signature, spelling: Spelling<'_>) -> String {
         line += &format!("->{}", spelling.of_type(output));
     }
     line.extend(of.asyncness.map(|_| " async"));
-    line.extend(of.unsafety.map(|_| " unsafe"));
+    line.extend(matches!(of.safety, Safety::Unsafe(_)).then_some(" unsafe"));
     line
 }

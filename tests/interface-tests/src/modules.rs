@@ -148,7 +148,7 @@ impl Sources {
         if item.attrs.iter().any(|attribute| attribute.path().is_ident("macro_export")) {
             let root = self.root(module);
             self.declare(root, name.to_string(), syn::parse_quote!(pub), Declaration::Item(self.items.len()));
-            self.items.push((root, item.clone().into()));
+            self.items.push((root, Item::Macro(item.clone())));
         }
         self.macro_definitions.push((module, item));
     }

@@ -46,7 +46,7 @@ impl Spelling<'_> {
 
     /// The type that an alias stands for.
     fn expanded(mut self, of: &Type) -> Option<Type> {
-        let Type::Path(syn::TypePath { qself: None, path }) = of else { return None };
+        let Type::Path(syn::TypePath { qself: None, path, .. }) = of else { return None };
         let Target::Item(id) = Resolver::new(self.sources).type_of(self.module, path)? else { return None };
         let (module, Item::Type(alias)) = &self.sources.items[id] else { return None };
         let mut alias = alias.clone();
@@ -56,7 +56,7 @@ impl Spelling<'_> {
         self.visit_path_arguments_mut(&mut given);
         let mut given = types_in(given).into_iter();
         let arguments = alias.generics.type_params().filter_map(|parameter| {
-            Some((parameter.ident.clone(), given.next().or_else(|| parameter.default.clone())?))
+            Some((parameter.ident.clone(), given.next().or_else(|| Some(parameter.default.clone()?.1))?))
         });
         Substitution { types: arguments.collect() }.visit_type_mut(&mut alias.ty);
         Some(*alias.ty)
@@ -79,7 +79,7 @@ impl VisitMut for Spelling<'_> {
             Some(Target::Foreign(path)) => foreign(&path),
             Some(Target::Module(_)) | None => return,
         };
-        let arguments = path.segments.pop().expect("a path has a segment").into_value().arguments;
+        let arguments = path.segments.pop().expect("a path has a segment").arguments;
         let segment =
             |word: &str| PathSegment::from(Ident::new(word.trim_start_matches("r#"), Span::call_site()));
         *path = Path { leading_colon: None, segments: name.split("::").map(segment).collect() };

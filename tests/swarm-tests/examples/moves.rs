@@ -8,7 +8,7 @@ use std::fs;
 use std::path::Path;
 use std::time::Instant;
 
-use rand::RngCore as _;
+use rand::Rng as _;
 use serde_json::{Value, json};
 use swarm_tests::{Lab, Node, eventually, installed};
 

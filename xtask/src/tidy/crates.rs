@@ -62,7 +62,7 @@ const EFFECTS: &[&str] = &[
     "Instant::now",
     "SystemTime::now",
     "Timestamp::now",
-    "Zoned::now",
+    "ZonedDateTime::now",
     "now_utc",
     "TcpListener",
     "TcpStream",

@@ -26,14 +26,19 @@ const LICENSES: &[&str] = &[
 
 /// The crates that are compiled in several versions, grouped by the dependency that needs the older version.
 const DUPLICATES: &[(&str, &str)] = &[
-    ("proptest and prost", "bit-set itertools"),
+    ("proptest", "bit-set"),
     ("cgroups-rs", "nix thiserror thiserror-impl"),
-    ("openraft", "block-buffer cpufeatures crypto-common digest generic-array sha2"),
-    ("tonic and protox", "base64 foldhash hashbrown logos logos-codegen logos-derive unicode-width"),
+    ("openraft", "block-buffer cpufeatures crypto-common digest sha2"),
+    ("tonic and protox", "base64 foldhash hashbrown unicode-width"),
     ("rcgen and x509-parser", "bit-vec nom num-bigint syn synstructure"),
     ("ring, imbl and turmoil", "getrandom rand rand_chacha rand_core"),
-    ("smoltcp, fatfs and postcard", "bitflags defmt embedded-io"),
-    ("uutils", "parse_datetime"),
+    ("smoltcp and fatfs", "bitflags defmt"),
+    (
+        "uutils",
+        "constant_time_eq jiff jiff-core jiff-static lock_api parking_lot parking_lot_core parse_datetime",
+    ),
+    ("gix-pack", "gix-fs"),
+    ("tonic-build", "prettyplease"),
     ("the macros of age", "toml"),
 ];
 

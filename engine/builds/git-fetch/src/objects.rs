@@ -4,10 +4,12 @@ use std::fs::{self, File, Permissions};
 use std::io::{self, BufReader, Read};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::Ordering;
 
 use gix_hash::ObjectId;
 use gix_object::{Kind, TagRefIter};
 use gix_pack::Bundle;
+use gix_pack::data::DecodeLimits;
 
 use crate::dumb::Dumb;
 use crate::remote::Remote;
@@ -17,6 +19,11 @@ use crate::{git_dir, with_causes};
 
 /// The maximum size of an object, since objects are unpacked in memory. GitHub accepts files up to 100 MiB.
 const LARGEST_OBJECT: usize = 512 << 20;
+/// Applying a delta needs room for the base, the delta and the result.
+const LIMITS: DecodeLimits = DecodeLimits {
+    max_entry_bytes: Some(LARGEST_OBJECT as u64),
+    max_decode_workspace_bytes: Some(3 * LARGEST_OBJECT as u64),
+};
 const MAX_NESTED_TAGS: usize = 16;
 
 pub(crate) struct Objects<'a> {
@@ -96,7 +103,7 @@ impl<'a> Objects<'a> {
             return read_loose(&self.git_dir.join(path)).map(Some);
         }
         if let Some(Bundle { pack, index }) = server.pack_with(id, &self.git_dir)? {
-            self.packs.push(Bundle { pack: pack.with_alloc_limit_bytes(Some(LARGEST_OBJECT)), index });
+            self.packs.push(Bundle { pack: pack.with_decode_limits(LIMITS), index });
         }
         self.packed(id)
     }
@@ -109,14 +116,15 @@ fn store_pack(
     hash: gix_hash::Kind,
     directory: &Path,
 ) -> io::Result<Option<Bundle>> {
+    let cancelled = session.environment.cancelled();
     let stored = Bundle::write_to_directory(
         &mut BufReader::new(pack),
         Some(directory),
         &mut gix_utils::progress::Discard,
-        session.environment.cancelled(),
+        &|| cancelled.load(Ordering::Relaxed),
         None::<gix_object::find::Never>,
         hash,
-        gix_pack::bundle::write::Options { alloc_limit_bytes: Some(LARGEST_OBJECT), ..Default::default() },
+        gix_pack::bundle::write::Options { decode_limits: LIMITS, ..Default::default() },
     )
     .map_err(with_causes)?;
     stored.keep_path.iter().try_for_each(fs::remove_file)?;

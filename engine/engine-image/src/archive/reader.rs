@@ -375,7 +375,7 @@ fn apply(entry: &mut Entry, key: &[u8], value: &[u8], sparse: &mut SparsePax) ->
                 .filter(|part| !part.is_empty())
                 .map(parse_decimal)
                 .collect::<Result<_, _>>()?;
-            sparse.map = Some(numbers.chunks_exact(2).map(|pair| (pair[0], pair[1])).collect());
+            sparse.map = Some(numbers.as_chunks::<2>().0.iter().map(|pair| (pair[0], pair[1])).collect());
         }
         _ => {
             if let Some(name) = key.strip_prefix(b"SCHILY.xattr.") {
@@ -433,7 +433,7 @@ fn number_line(text: &[u8], line: usize) -> io::Result<u64> {
 }
 
 fn push_segments(field: &[u8], segments: &mut Vec<(u64, u64)>) -> io::Result<()> {
-    for pair in field.chunks_exact(24) {
+    for pair in field.as_chunks::<24>().0 {
         if pair[0] == 0 {
             break;
         }

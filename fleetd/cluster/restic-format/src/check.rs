@@ -34,7 +34,7 @@ impl Writer<'_> {
         let roots = snapshot_trees(&lock)?;
         let mut index = Index::load(repository)?;
         let mut packs = index.packs_of(BlobKind::Tree);
-        packs.extend(index.packs_of(BlobKind::Data).choose_multiple(&mut rand::rng(), SAMPLE));
+        packs.extend(index.packs_of(BlobKind::Data).sample(&mut rand::rng(), SAMPLE));
         if replace_damaged(&lock, &index, &packs)? {
             index = Index::load(repository)?;
         }

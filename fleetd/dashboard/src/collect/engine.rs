@@ -183,7 +183,7 @@ impl Collector {
     }
 
     async fn poll_ports(&self, id: &str, name: &str) -> Infallible {
-        let Some(workstation) = &self.workstation else { return std::future::pending().await };
+        let Some(workstation) = &self.workstation else { std::future::pending::<!>().await };
         loop {
             let workstation = Arc::clone(workstation);
             let name = name.to_owned();

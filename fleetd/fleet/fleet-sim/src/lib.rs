@@ -74,7 +74,6 @@ pub fn command() -> clap::Command {
 }
 
 /// Runs the simulation and prints its results.
-#[must_use]
 pub fn run(args: Vec<OsString>) -> ExitCode {
     let CommandLine { options, agent_ttl } = match CommandLine::try_parse_from(args) {
         Ok(line) => line,

@@ -43,7 +43,7 @@ enum Occasion {
 
 pub(super) fn random<const N: usize>() -> Result<[u8; N], ApiError> {
     let mut bytes = [0; N];
-    let filled = rustls::crypto::ring::default_provider().secure_random.fill(&mut bytes);
+    let filled = net_tls::provider().secure_random.fill(&mut bytes);
     filled.map_err(|_| api_error(StatusCode::INTERNAL_SERVER_ERROR, "the kernel gives no random bytes"))?;
     Ok(bytes)
 }

@@ -10,7 +10,7 @@ use anyhow::{Context as _, Result, bail};
 use floating_core::LABEL;
 use floating_core::election::LIFETIME;
 use nix::errno::Errno;
-use rtnetlink::packet_route::address::{AddressAttribute, AddressMessage, AddressScope, CacheInfo};
+use rtnetlink::packet_route::address::{AddressAttribute, AddressCacheInfo, AddressMessage, AddressScope};
 use rtnetlink::{AddressMessageBuilder, Error, Handle};
 
 /// The interface index of `lo`, which is the same in every network namespace.
@@ -18,12 +18,11 @@ const INDEX: u32 = 1;
 
 /// Adds the address, or starts its lifetime again.
 pub(super) async fn renew(address: Ipv4Addr) -> Result<()> {
-    let mut lifetime = CacheInfo::default();
+    let mut lifetime = AddressCacheInfo::default();
     lifetime.ifa_valid = LIFETIME.as_secs().try_into()?;
     lifetime.ifa_preferred = lifetime.ifa_valid;
     let renewed = call(|handle| {
-        let mut request = handle.address().add(INDEX, address.into(), 32).replace();
-        *request.message_mut() = message(address);
+        let mut request = handle.address().replace(message(address));
         request.message_mut().attributes.push(AddressAttribute::CacheInfo(lifetime));
         request.execute()
     });
@@ -34,7 +33,7 @@ pub(super) async fn renew(address: Ipv4Addr) -> Result<()> {
 pub(super) async fn remove(address: Ipv4Addr) -> Result<()> {
     let removed = call(|handle| async move {
         match handle.address().del(message(address)).execute().await {
-            Err(Error::NetlinkError(error)) if error.raw_code() == -(Errno::EADDRNOTAVAIL as i32) => Ok(()),
+            Err(Error::NetlinkError(error)) if error.code == -(Errno::EADDRNOTAVAIL as i32) => Ok(()),
             other => other,
         }
     });
@@ -42,7 +41,7 @@ pub(super) async fn remove(address: Ipv4Addr) -> Result<()> {
 }
 
 fn message(address: Ipv4Addr) -> AddressMessage {
-    let mut message = AddressMessageBuilder::<Ipv4Addr>::new().index(INDEX).address(address, 32).build();
+    let mut message = AddressMessageBuilder::<Ipv4Addr>::new().ifindex(INDEX).address(address, 32).build();
     message.header.scope = AddressScope::Host;
     message.attributes.push(AddressAttribute::Label(LABEL.into()));
     message
@@ -52,6 +51,6 @@ async fn call<F: Future<Output = Result<(), Error>>>(request: impl FnOnce(Handle
     let (connection, handle, _) = rtnetlink::new_connection()?;
     tokio::select! {
         outcome = tokio::time::timeout(LIFETIME, request(handle.clone())) => Ok(outcome??),
-        () = connection => bail!("the netlink socket was closed"),
+        _ = connection => bail!("the netlink socket was closed"),
     }
 }

@@ -108,10 +108,10 @@ fn replacing_all_daemons_stops_nothing() {
     let Some(mut world) = World::start(3) else { return };
     let units = six_units(&world);
     let began = Instant::now();
-    for machine in 0..3 {
-        world.machines[machine].terminate();
+    for machine in &mut world.machines[..3] {
+        machine.terminate();
         std::thread::sleep(Duration::from_millis(500));
-        world.machines[machine].start();
+        machine.start();
         std::thread::sleep(Duration::from_secs(2));
     }
     std::thread::sleep(Duration::from_secs(10));

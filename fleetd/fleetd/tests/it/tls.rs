@@ -67,7 +67,7 @@ impl Caller {
         let read = |path: &Path| CertificateDer::from_pem_file(path).expect("a certificate");
         let mut roots = rustls::RootCertStore::empty();
         roots.add(read(&self.ca)).expect("a root");
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = Arc::new(net_tls::provider());
         let builder = rustls::ClientConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()
             .expect("versions")

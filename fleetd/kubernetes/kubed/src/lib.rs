@@ -69,7 +69,6 @@ pub fn command() -> clap::Command {
 }
 
 /// Runs the program.
-#[must_use]
 pub fn run(args: Vec<OsString>) -> ExitCode {
     match Command::try_parse_from(args).map(start) {
         Ok(Ok(())) => ExitCode::SUCCESS,

@@ -58,7 +58,6 @@ pub fn command() -> clap::Command {
 }
 
 /// Runs the program with these arguments, the first of which is its name.
-#[must_use]
 pub fn run(args: Vec<OsString>) -> ExitCode {
     let cli = Cli::parse_from(args);
     let level = if cli.debug { Level::DEBUG } else { cli.log_level };

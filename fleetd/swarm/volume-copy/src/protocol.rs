@@ -98,7 +98,9 @@ pub(crate) struct Listed {
 
 impl Request {
     pub(crate) fn encode(&self) -> Vec<u8> {
-        postcard::to_extend(self, vec![VERSION]).expect("a vector takes any request")
+        let mut bytes = vec![VERSION];
+        postcard::to_extend(self, &mut bytes).expect("a vector takes any request");
+        bytes
     }
 
     pub(crate) fn decode(bytes: &[u8]) -> Result<Self> {
@@ -132,7 +134,7 @@ impl<'a> Writer<'a> {
         }
         let start = self.chunk.len();
         self.chunk.extend([0; 4]);
-        postcard::to_io(frame, &mut self.chunk).expect("a vector takes any frame");
+        postcard::to_extend(frame, &mut self.chunk).expect("a vector takes any frame");
         let length = (self.chunk.len() - start - 4) as u32;
         self.chunk[start..start + 4].copy_from_slice(&length.to_le_bytes());
         Ok(())

@@ -13,13 +13,11 @@ use std::process::ExitCode;
 use clap::Parser as _;
 
 /// The program `agetty`: asks for a name and a password on a terminal, and becomes that user's shell.
-#[must_use]
 pub fn agetty(args: Vec<OsString>) -> ExitCode {
     finish("agetty", getty::run(&getty::Options::parse_from(args)))
 }
 
 /// The program `toolbox`: runs a shell or a command in a privileged container.
-#[must_use]
 pub fn toolbox(args: Vec<OsString>) -> ExitCode {
     finish("toolbox", toolbox::run(toolbox::Options::parse_from(args)))
 }

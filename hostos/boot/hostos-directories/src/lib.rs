@@ -38,7 +38,6 @@ const NAME_PAUSE: Duration = Duration::from_millis(50);
 const PORTS: &str = "/sys/class/virtio-ports";
 
 /// Mounts and serves the shared directories until the machine shuts down.
-#[must_use]
 pub fn run(args: Vec<OsString>) -> ExitCode {
     if let Some(argument) = args.get(1) {
         if argument == "--help" || argument == "-h" {

@@ -25,7 +25,6 @@ const USAGE: &str = "Usage: update-ca-certificates [--fresh]\n\n\
                      /etc/ssl/certs, /usr/local/share/ca-certificates and /etc/pki/ca-trust/source/anchors.";
 
 /// Runs `update-ca-certificates`. The first argument is the program name.
-#[must_use]
 pub fn update_ca_certificates(args: Vec<OsString>) -> ExitCode {
     match args.iter().skip(1).find(|word| *word != "-f" && *word != "--fresh") {
         Some(word) if word == "-h" || word == "--help" => println!("{USAGE}"),

@@ -35,7 +35,6 @@ pub(crate) fn start() -> io::Result<()> {
 }
 
 /// Runs `udevadm settle` or `udevadm trigger`. When either returns, the links of all present devices exist.
-#[must_use]
 pub fn udevadm(args: Vec<OsString>) -> ExitCode {
     if !args.get(1).is_some_and(|command| command == "settle" || command == "trigger") {
         eprintln!("udevadm: there is no udev; `settle` and `trigger` update the links below /dev/disk");

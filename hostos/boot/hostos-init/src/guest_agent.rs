@@ -41,7 +41,6 @@ fn port() -> Option<PathBuf> {
 }
 
 /// Serves the hypervisor for as long as its port exists.
-#[must_use]
 pub fn guest_agent(args: Vec<OsString>) -> ExitCode {
     if args.len() > 1 {
         eprintln!("Usage: hostos-guest-agent\nqemu-guest-agent.service runs it; it has no options");

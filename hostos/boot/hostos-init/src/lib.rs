@@ -58,7 +58,6 @@ pub use kernel_settings::sysctl;
 use crate::report::Reporter;
 
 /// Runs as PID 1. Fails with a message in any other process.
-#[must_use]
 pub fn run(args: Vec<OsString>) -> ExitCode {
     // Kernel parameters that the kernel does not know arrive as arguments: they are not for PID 1.
     drop(args);

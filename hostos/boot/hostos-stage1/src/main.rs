@@ -61,8 +61,8 @@ fn boot() -> Result<Infallible, Box<dyn Error>> {
     for arg in std::env::args_os().skip(1) {
         args.push(CString::new(arg.into_encoded_bytes())?);
     }
-    execv(&program, &args).map_err(|errno| format!("cannot run {INIT}: {errno}"))?;
-    unreachable!("execv returns only with an error")
+    let Err(errno) = execv(&program, &args);
+    Err(format!("cannot run {INIT}: {errno}").into())
 }
 
 fn mount_root(device: &Path, at: &Path) -> Result<(), String> {

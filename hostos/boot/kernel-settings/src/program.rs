@@ -61,7 +61,6 @@ struct Call {
 }
 
 /// Runs the program; `args[0]` is its name.
-#[must_use]
 pub fn sysctl(args: Vec<OsString>) -> ExitCode {
     // `--load=FILE` names the first file.
     let args =

@@ -131,7 +131,6 @@ pub fn command() -> clap::Command {
 }
 
 /// Runs the applet; `args[0]` is its name.
-#[must_use]
 pub fn run(args: Vec<OsString>) -> ExitCode {
     let cli = match Cli::try_parse_from(args) {
         Ok(cli) => cli,

@@ -43,7 +43,6 @@ struct Ext4Call {
 }
 
 /// Runs `mkfs.ext4`. The first argument is the program name.
-#[must_use]
 pub fn mkfs_ext4(args: Vec<OsString>) -> ExitCode {
     run("mkfs.ext4", args, |call: Ext4Call| {
         format(&call.common, Format::Ext4).map_err(|problem| (1, problem))
@@ -51,7 +50,6 @@ pub fn mkfs_ext4(args: Vec<OsString>) -> ExitCode {
 }
 
 /// Runs `mkswap`. The first argument is the program name.
-#[must_use]
 pub fn mkswap(args: Vec<OsString>) -> ExitCode {
     run("mkswap", args, |call| format(&call, Format::Swap).map_err(|problem| (1, problem)))
 }

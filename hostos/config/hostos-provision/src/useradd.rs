@@ -161,7 +161,6 @@ struct AddGroup {
 }
 
 /// Runs `useradd`. The first argument is the program name.
-#[must_use]
 pub fn useradd(args: Vec<OsString>) -> ExitCode {
     run("useradd", args, |call: AddUser| {
         let name = &call.target.name;
@@ -182,7 +181,6 @@ pub fn useradd(args: Vec<OsString>) -> ExitCode {
 }
 
 /// Runs `usermod`. The first argument is the program name.
-#[must_use]
 pub fn usermod(args: Vec<OsString>) -> ExitCode {
     run("usermod", args, |call: ChangeUser| {
         let name = &call.target.name;
@@ -210,7 +208,6 @@ pub fn usermod(args: Vec<OsString>) -> ExitCode {
 }
 
 /// Runs `userdel`. The first argument is the program name.
-#[must_use]
 pub fn userdel(args: Vec<OsString>) -> ExitCode {
     run("userdel", args, |call: DeleteUser| {
         let name = call.target.name.clone();
@@ -237,7 +234,6 @@ fn process_of(uid: u32) -> Option<u32> {
 }
 
 /// Runs `groupmod`. The first argument is the program name.
-#[must_use]
 pub fn groupmod(args: Vec<OsString>) -> ExitCode {
     run("groupmod", args, |call: ChangeGroup| {
         let name = call.target.name.clone();
@@ -251,7 +247,6 @@ pub fn groupmod(args: Vec<OsString>) -> ExitCode {
 }
 
 /// Runs `groupdel`. The first argument is the program name.
-#[must_use]
 pub fn groupdel(args: Vec<OsString>) -> ExitCode {
     run("groupdel", args, |call: DeleteGroup| {
         let name = call.target.name.clone();
@@ -269,7 +264,6 @@ fn existing_group(accounts: &Accounts, name: &str) -> Result<u32, Problem> {
 }
 
 /// Runs `groupadd`. The first argument is the program name.
-#[must_use]
 pub fn groupadd(args: Vec<OsString>) -> ExitCode {
     run("groupadd", args, |call: AddGroup| {
         let name = call.target.name.clone();

@@ -5,7 +5,6 @@
 //! [`ClientCheck::with_applications`](crate::ClientCheck::with_applications). That includes servers of earlier
 //! releases, which would mistake a certificate with an unknown role for an administrator's certificate.
 
-use rustls::crypto::ring;
 use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, UnixTime};
 use rustls::{CertificateError, OtherError};
 use webpki::{
@@ -66,7 +65,7 @@ pub(crate) fn verify(
         // Creating the builder fails only if there is no revocation list.
         let revocation = RevocationOptionsBuilder::new(&lists).ok();
         let revocation = revocation.map(|it| it.with_status_policy(UnknownStatusPolicy::Allow).build());
-        let algorithms = ring::default_provider().signature_verification_algorithms.all;
+        let algorithms = crate::provider().signature_verification_algorithms.all;
         EndEntityCert::try_from(certificate)?
             .verify_for_usage(algorithms, &anchors, &[], now, KeyUsage::required(USAGE_DER), revocation, None)
             .map(drop)

@@ -8,7 +8,6 @@ use std::{
 
 use rustls::{
     ClientConfig, InconsistentKeys, RootCertStore,
-    crypto::ring,
     pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject},
     sign::{CertifiedKey, SingleCertAndKey},
 };
@@ -120,7 +119,7 @@ pub fn identity(cert: &Path, key: &Path) -> Result<Arc<SingleCertAndKey>, Config
     let chain = certificates(cert)?;
     let private = PrivateKeyDer::from_pem_slice(&read(key)?)
         .map_err(|_| ConfigError::Pem { path: key.into(), what: "private key" })?;
-    let signing = ring::default_provider().key_provider.load_private_key(private);
+    let signing = crate::provider().key_provider.load_private_key(private);
     let signing = signing.map_err(|_| ConfigError::Key { path: key.into(), kind: kind(&chain[0]) })?;
     // Check here that the key matches the certificate, because rustls can do so only for X.509 version 3.
     let differs = x509_parser::parse_x509_certificate(&chain[0]).is_ok_and(|(_, parsed)| {

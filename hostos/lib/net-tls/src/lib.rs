@@ -42,6 +42,16 @@ pub type ClientBuilder = ConfigBuilder<ClientConfig, WantsClientCert>;
 /// A server's configuration, which still needs its own certificate.
 pub type ServerBuilder = ConfigBuilder<ServerConfig, WantsServerCert>;
 
+/// Returns ring's algorithms, which all our TLS uses.
+#[must_use]
+#[expect(
+    deprecated,
+    reason = "ring has no post-quantum key exchange, but its replacement is a large C library"
+)]
+pub fn provider() -> CryptoProvider {
+    ring::default_provider()
+}
+
 /// Starts building a client configuration that accepts the servers that pass `check`.
 #[must_use]
 pub fn client(check: ServerCheck) -> ClientBuilder {
@@ -57,7 +67,7 @@ pub fn client_restricted(
     check: ServerCheck,
     versions: &[&'static SupportedProtocolVersion],
 ) -> ClientBuilder {
-    let provider = Arc::new(ring::default_provider());
+    let provider = Arc::new(provider());
     let verifier = server_check::Verifier { check, algorithms: provider.signature_verification_algorithms };
     ClientConfig::builder_with_provider(provider)
         .with_protocol_versions(versions)
@@ -82,7 +92,7 @@ pub fn server_restricted(
     versions: &[&'static SupportedProtocolVersion],
     suites: &[SupportedCipherSuite],
 ) -> Result<ServerBuilder, rustls::Error> {
-    let provider = CryptoProvider { cipher_suites: suites.to_vec(), ..ring::default_provider() };
+    let provider = CryptoProvider { cipher_suites: suites.to_vec(), ..provider() };
     let builder = ServerConfig::builder_with_provider(Arc::new(provider)).with_protocol_versions(versions)?;
     Ok(match clients {
         Some(verifier) => builder.with_client_cert_verifier(verifier),
@@ -93,7 +103,7 @@ pub fn server_restricted(
 /// Starts building a client verifier. By default it requires a certificate from these CAs.
 #[must_use]
 pub fn clients_of(roots: Arc<RootCertStore>) -> ClientCertVerifierBuilder {
-    WebPkiClientVerifier::builder_with_provider(roots, Arc::new(ring::default_provider()))
+    WebPkiClientVerifier::builder_with_provider(roots, Arc::new(provider()))
 }
 
 /// Returns whether a certificate is valid now and is itself in the trusted list. Small setups use one certificate from

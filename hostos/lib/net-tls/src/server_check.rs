@@ -176,7 +176,7 @@ mod tests {
             ("listed", &listed, "kv", now),
         ];
         let accepted = |check: ServerCheck| {
-            let algorithms = rustls::crypto::ring::default_provider().signature_verification_algorithms;
+            let algorithms = crate::provider().signature_verification_algorithms;
             let verifier = Verifier { check, algorithms };
             let passing = cases.iter().filter(|(_, certificate, name, now)| {
                 let name = ServerName::try_from(*name).expect("a name");

@@ -8,7 +8,7 @@
 use rustls::{
     CertificateError, DigitallySignedStruct, Error,
     client::danger::HandshakeSignatureValid,
-    crypto::{WebPkiSupportedAlgorithms, ring, verify_tls13_signature_with_raw_key},
+    crypto::{WebPkiSupportedAlgorithms, verify_tls13_signature_with_raw_key},
     pki_types::{
         CertificateDer, CertificateRevocationListDer, SignatureVerificationAlgorithm,
         SubjectPublicKeyInfoDer, UnixTime,
@@ -105,7 +105,7 @@ impl<'c> Version1<'c> {
 }
 
 fn algorithms() -> WebPkiSupportedAlgorithms {
-    ring::default_provider().signature_verification_algorithms
+    crate::provider().signature_verification_algorithms
 }
 
 fn has_signed(

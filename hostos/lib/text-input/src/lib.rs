@@ -104,10 +104,9 @@ fn utf8(bytes: &[u8]) -> Result<&str, DecodeError> {
 /// Decodes UTF-16. If a program appended an ASCII line to the file, that line cannot be mistaken for a setting. It has
 /// no NUL bytes, so each pair of its bytes decodes to a non-ASCII character that no setting contains.
 fn utf16(bytes: &[u8], encoding: &'static str, unit: fn([u8; 2]) -> u16) -> Result<String, DecodeError> {
-    let pairs = bytes.chunks_exact(2);
-    let rest = pairs.remainder();
+    let (pairs, rest) = bytes.as_chunks::<2>();
     let mut text = String::with_capacity(bytes.len() / 2);
-    for character in char::decode_utf16(pairs.map(|pair| unit([pair[0], pair[1]]))) {
+    for character in char::decode_utf16(pairs.iter().copied().map(unit)) {
         match character {
             Ok(character) => text.push(character),
             Err(_) => return Err(DecodeError::DamagedUtf16 { line: line_at(text.as_bytes()), encoding }),

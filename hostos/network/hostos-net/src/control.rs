@@ -20,7 +20,6 @@ const USAGE: &str = "Usage: networkctl [list | status] [LINK...] | reload | reco
                      Shows the links, or applies the .network and .netdev files.";
 
 /// Runs `networkctl`. The first argument is the program name.
-#[must_use]
 pub fn networkctl(args: Vec<OsString>) -> ExitCode {
     let words: Vec<String> = args.iter().skip(1).map(|arg| arg.to_string_lossy().into_owned()).collect();
     match (words.first().map(String::as_str), words.len()) {

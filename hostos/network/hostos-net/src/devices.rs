@@ -56,7 +56,7 @@ impl Device {
             LinkAttribute::Address(mac) => self.link.mac = mac,
             LinkAttribute::CarrierChanges(count) => self.carrier_changes = count,
             LinkAttribute::Mtu(mtu) => self.mtu = Some(mtu),
-            LinkAttribute::PermAddress(address) => self.permanent = address,
+            LinkAttribute::PermHwaddr(address) => self.permanent = address,
             LinkAttribute::Controller(index) => self.controller = Some(index),
             LinkAttribute::Link(index) => self.parent = Some(index),
             LinkAttribute::PropList(properties) => {
@@ -87,7 +87,7 @@ impl Links {
     pub(crate) async fn add_names(&self, device: &mut Device) {
         for name in names::predictable(Path::new("/sys"), &device.link.name, &device.permanent) {
             // Firmware may give two cards the same index or slot: the first keeps the name.
-            let request = self.handle.link().property_add(device.link.index).alt_ifname(&[name.as_str()]);
+            let request = self.handle.link().property_add_altname(device.link.index, [&name]);
             if request.execute().await.is_ok() {
                 device.alternative_names.push(name);
             }
@@ -116,7 +116,12 @@ impl Links {
 
     /// Deletes a link, which also deletes its VLANs and releases its ports.
     pub(crate) async fn delete(&self, link: &Link) -> Result<(), NetworkError> {
-        self.handle.link().del(link.index).execute().await.map_err(failed(format!("delete {}", link.name)))
+        self.handle
+            .link()
+            .del_ifindex(link.index)
+            .execute()
+            .await
+            .map_err(failed(format!("delete {}", link.name)))
     }
 
     /// Attaches `port` to a bond or bridge, or detaches it. The port is down afterwards, unless a bond brings it up.
@@ -129,7 +134,7 @@ impl Links {
             Some(controller) => format!("add {} to {}", port.name, controller.name),
             None => format!("release {}", port.name),
         });
-        let change = || LinkUnspec::new_with_index(port.index);
+        let change = || LinkUnspec::new_with_ifindex(port.index);
         for message in [change().down(), change().controller(controller.map_or(0, |it| it.index))] {
             self.handle.link().set(message.build()).execute().await.map_err(&failed)?;
         }
@@ -139,7 +144,7 @@ impl Links {
     /// Makes a bond use this port whenever it can.
     pub(crate) async fn set_primary(&self, bond: &Link, port: &Link) -> Result<(), NetworkError> {
         let data = LinkInfo::Data(InfoData::Bond(vec![InfoBond::Primary(port.index)]));
-        let mut message = LinkUnspec::new_with_index(bond.index).build();
+        let mut message = LinkUnspec::new_with_ifindex(bond.index).build();
         message.attributes.push(LinkAttribute::LinkInfo(vec![LinkInfo::Kind(InfoKind::Bond), data]));
         let request = self.handle.link().change(message);
         request

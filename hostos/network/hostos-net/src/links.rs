@@ -5,12 +5,11 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::time::Duration;
 
 use futures_util::TryStreamExt;
-use rtnetlink::packet_core::DefaultNla;
 use rtnetlink::packet_route::AddressFamily;
 use rtnetlink::packet_route::address::{AddressAttribute, AddressHeaderFlags};
 use rtnetlink::{Handle, LinkUnspec};
 use tokio::sync::Mutex;
-use tokio::task::JoinHandle;
+use tokio::task::AbortHandle;
 
 use crate::devices::Device;
 use crate::file::{Prefix, StaticAddress};
@@ -34,7 +33,7 @@ pub enum NetworkError {
 impl NetworkError {
     /// Whether the kernel refused a request with this error number.
     pub(crate) fn is(&self, errno: i32) -> bool {
-        matches!(self, Self::Request { source: rtnetlink::Error::NetlinkError(error), .. } if error.raw_code() == -errno)
+        matches!(self, Self::Request { source: rtnetlink::Error::NetlinkError(error), .. } if error.code == -errno)
     }
 }
 
@@ -58,7 +57,7 @@ pub struct Link {
 #[derive(Debug)]
 pub struct Links {
     pub(crate) handle: Handle,
-    connection: JoinHandle<()>,
+    connection: AbortHandle,
     /// The lock that is held during a netlink dump, because the kernel answers a concurrent dump on the same socket
     /// with EBUSY.
     pub(crate) dumps: Mutex<()>,
@@ -74,7 +73,7 @@ impl Links {
     /// Opens the connection. Must be called inside a tokio runtime.
     pub fn connect() -> Result<Self, NetworkError> {
         let (connection, handle, _) = rtnetlink::new_connection().map_err(NetworkError::Netlink)?;
-        Ok(Self { handle, connection: tokio::spawn(connection), dumps: Mutex::default() })
+        Ok(Self { handle, connection: tokio::spawn(connection).abort_handle(), dumps: Mutex::default() })
     }
 
     /// Every interface, in the kernel's order.
@@ -85,7 +84,7 @@ impl Links {
     pub(crate) async fn devices(&self) -> Result<Vec<Device>, NetworkError> {
         let failed = |source| NetworkError::Request { what: "list the links".to_owned(), source };
         let one = self.dumps.lock().await;
-        let messages: Vec<_> = self.handle.link().get().execute().try_collect().await.map_err(failed)?;
+        let messages: Vec<_> = self.handle.link().dump().execute().try_collect().await.map_err(failed)?;
         drop(one);
         Ok(messages.into_iter().map(Device::from_message).collect())
     }
@@ -93,14 +92,14 @@ impl Links {
     /// The present state of one link.
     pub(crate) async fn device(&self, link: &Link) -> Result<Device, NetworkError> {
         let failed = |source| NetworkError::Request { what: format!("query {}", link.name), source };
-        let request = self.handle.link().get().match_index(link.index).execute();
+        let request = self.handle.link().dump().match_ifindex(link.index).execute();
         let mut messages: Vec<_> = request.try_collect().await.map_err(failed)?;
         messages.pop().map(Device::from_message).ok_or_else(|| failed(rtnetlink::Error::RequestFailed))
     }
 
     /// Brings an interface up.
     pub async fn set_up(&self, link: &Link) -> Result<(), NetworkError> {
-        let message = LinkUnspec::new_with_index(link.index).up().build();
+        let message = LinkUnspec::new_with_ifindex(link.index).up().build();
         let failed = |source| NetworkError::Request { what: format!("bring up {}", link.name), source };
         self.handle.link().set(message).execute().await.map_err(failed)
     }
@@ -114,11 +113,11 @@ impl Links {
     ) -> Result<(), NetworkError> {
         let failed = |source| NetworkError::Request { what: format!("change {}", link.name), source };
         if let Some(mac) = mac.filter(|mac| *mac != link.mac) {
-            let message = LinkUnspec::new_with_index(link.index).down().address(mac.to_vec()).build();
+            let message = LinkUnspec::new_with_ifindex(link.index).down().address(mac.to_vec()).build();
             self.handle.link().set(message).execute().await.map_err(failed)?;
         }
         if let Some(mtu) = mtu {
-            let message = LinkUnspec::new_with_index(link.index).mtu(mtu).build();
+            let message = LinkUnspec::new_with_ifindex(link.index).mtu(mtu).build();
             self.handle.link().set(message).execute().await.map_err(failed)?;
         }
         Ok(())
@@ -129,7 +128,7 @@ impl Links {
         let failed =
             |source| NetworkError::Request { what: format!("list the addresses of {}", link.name), source };
         let one = self.dumps.lock().await;
-        let request = self.handle.address().get().set_link_index_filter(link.index).execute();
+        let request = self.handle.address().dump().match_ifindex(link.index).execute();
         let messages: Vec<_> = request.try_collect().await.map_err(failed)?;
         drop(one);
         Ok(messages.iter().find_map(|message| {
@@ -151,7 +150,7 @@ impl Links {
             what: format!("give {} the address {address}/{prefix}", link.name),
             source,
         };
-        self.handle.address().add(link.index, address, prefix).replace().execute().await.map_err(failed)
+        self.handle.address().replace_ip(link.index, address, prefix).execute().await.map_err(failed)
     }
 
     /// Changes the metric of the route that the kernel keeps for an address's network.
@@ -161,10 +160,8 @@ impl Links {
         prefix: Prefix,
         metric: u32,
     ) -> Result<(), NetworkError> {
-        const IFA_RT_PRIORITY: u16 = 9;
-        let mut request = self.handle.address().add(link.index, prefix.address, prefix.bits).replace();
-        let attribute = DefaultNla::new(IFA_RT_PRIORITY, metric.to_ne_bytes().to_vec());
-        request.message_mut().attributes.push(AddressAttribute::Other(attribute));
+        let mut request = self.handle.address().replace_ip(link.index, prefix.address, prefix.bits);
+        request.message_mut().attributes.push(AddressAttribute::RoutePriority(metric));
         let what = format!("change the metric of {} on {}", prefix.address, link.name);
         request.execute().await.map_err(|source| NetworkError::Request { what, source })
     }
@@ -174,11 +171,12 @@ impl Links {
         let failed =
             |source| NetworkError::Request { what: format!("take {address} from {}", link.name), source };
         let one = self.dumps.lock().await;
-        let request = self.handle.address().get().set_link_index_filter(link.index);
-        let found = request.set_address_filter(address).execute();
-        let messages: Vec<_> = found.try_collect().await.map_err(failed)?;
+        let request = self.handle.address().dump().match_ifindex(link.index).execute();
+        let messages: Vec<_> = request.try_collect().await.map_err(failed)?;
         drop(one);
-        for message in messages {
+        let wanted = [AddressAttribute::Address(address), AddressAttribute::Local(address)];
+        for message in messages.into_iter().filter(|it| wanted.iter().any(|one| it.attributes.contains(one)))
+        {
             self.handle.address().del(message).execute().await.map_err(failed)?;
         }
         Ok(())
@@ -189,7 +187,7 @@ impl Links {
         let failed =
             |source| NetworkError::Request { what: format!("take {prefix}/64 from {}", link.name), source };
         let one = self.dumps.lock().await;
-        let request = self.handle.address().get().set_link_index_filter(link.index).execute();
+        let request = self.handle.address().dump().match_ifindex(link.index).execute();
         let messages: Vec<_> = request.try_collect().await.map_err(failed)?;
         drop(one);
         let is_inside = |attribute: &AddressAttribute| match attribute {
@@ -208,7 +206,7 @@ impl Links {
     /// Gives `link` an address that a file declares.
     pub async fn add_static_address(&self, link: &Link, wanted: &StaticAddress) -> Result<(), NetworkError> {
         let prefix = wanted.prefix;
-        let mut request = self.handle.address().add(link.index, prefix.address, prefix.bits).replace();
+        let mut request = self.handle.address().replace_ip(link.index, prefix.address, prefix.bits);
         if let Some(peer) = wanted.peer {
             let attributes = &mut request.message_mut().attributes;
             attributes.retain(|attribute| !matches!(attribute, AddressAttribute::Address(_)));
@@ -232,7 +230,7 @@ impl Links {
         let failed =
             |source| NetworkError::Request { what: format!("list the addresses of {}", link.name), source };
         let one = self.dumps.lock().await;
-        let request = self.handle.address().get().set_link_index_filter(link.index).execute();
+        let request = self.handle.address().dump().match_ifindex(link.index).execute();
         let messages: Vec<_> = request.try_collect().await.map_err(failed)?;
         drop(one);
         for message in messages.into_iter().filter(|message| message.header.family == AddressFamily::Inet) {
@@ -247,7 +245,7 @@ impl Links {
             match self.handle.address().del(message).execute().await {
                 // Deleting a subnet's primary address has already deleted its secondary addresses.
                 Err(rtnetlink::Error::NetlinkError(error))
-                    if error.raw_code() == -(nix::errno::Errno::EADDRNOTAVAIL as i32) => {}
+                    if error.code == -(nix::errno::Errno::EADDRNOTAVAIL as i32) => {}
                 other => other.map_err(|source| NetworkError::Request { what, source })?,
             }
         }
@@ -258,7 +256,7 @@ impl Links {
     pub async fn addresses(&self) -> Result<Vec<IpAddr>, NetworkError> {
         let failed = |source| NetworkError::Request { what: "list the addresses".to_owned(), source };
         let one = self.dumps.lock().await;
-        let messages: Vec<_> = self.handle.address().get().execute().try_collect().await.map_err(failed)?;
+        let messages: Vec<_> = self.handle.address().dump().execute().try_collect().await.map_err(failed)?;
         drop(one);
         let all =
             messages.into_iter().flat_map(|message| message.attributes).filter_map(

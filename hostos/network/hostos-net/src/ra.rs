@@ -126,7 +126,14 @@ fn entries(message: &[u8]) -> Vec<(Name, Duration)> {
     for option in options(message) {
         let seconds = u32::from_be_bytes([option[4], option[5], option[6], option[7]]);
         let names = match option[0] {
-            OPTION_SERVERS => option[8..].chunks_exact(16).map(padded).map(Name::Server).collect(),
+            OPTION_SERVERS => option[8..]
+                .as_chunks::<16>()
+                .0
+                .iter()
+                .copied()
+                .map(Ipv6Addr::from)
+                .map(Name::Server)
+                .collect(),
             OPTION_DOMAINS => domains::decode(&option[8..]).into_iter().map(Name::Domain).collect(),
             _ => Vec::new(),
         };

@@ -4,9 +4,8 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 
 use futures_util::TryStreamExt as _;
 use rtnetlink::RouteMessageBuilder;
-use rtnetlink::packet_route::route::{
-    RouteAttribute, RouteHeader, RouteMessage, RouteMetric, RouteProtocol, RouteScope,
-};
+use rtnetlink::packet_route::AddressFamily;
+use rtnetlink::packet_route::route::{RouteAttribute, RouteMessage, RouteMetric, RouteProtocol, RouteScope};
 
 use crate::file::{Prefix, StaticRoute};
 use crate::links::{Link, Links, NetworkError};
@@ -26,7 +25,7 @@ impl Links {
         metric: u32,
         protocol: RouteProtocol,
     ) -> Result<(), NetworkError> {
-        let added = self.handle.route().add(message(link, route, metric, protocol)).replace().execute().await;
+        let added = self.handle.route().replace(message(link, route, metric, protocol)).execute().await;
         added.map_err(|source| NetworkError::Request { what: describe(link, route), source })
     }
 
@@ -64,14 +63,10 @@ impl Links {
 
     /// Removes the IPv4 routes that [`Links::add_route`] added on `link`.
     pub async fn remove_routes(&self, link: &Link) -> Result<(), NetworkError> {
-        let mut request = RouteMessageBuilder::<Ipv4Addr>::new().build();
-        // Clear the header's fields for the query, because the builder's defaults are meant for new routes.
-        request.header =
-            RouteHeader { address_family: request.header.address_family, ..RouteHeader::default() };
+        let request = self.handle.route().dump().match_family(AddressFamily::Inet);
         let failed = |source| NetworkError::Request { what: "list the routes".to_owned(), source };
         let one = self.dumps.lock().await;
-        let all: Vec<RouteMessage> =
-            self.handle.route().get(request).execute().try_collect().await.map_err(failed)?;
+        let all: Vec<RouteMessage> = request.execute().try_collect().await.map_err(failed)?;
         drop(one);
         for message in all {
             let ours = matches!(message.header.protocol, RouteProtocol::Dhcp | RouteProtocol::Static)
@@ -104,7 +99,7 @@ fn describe(link: &Link, route: &StaticRoute) -> String {
 }
 
 fn ipv4(link: &Link, route: &StaticRoute, metric: u32, protocol: RouteProtocol) -> RouteMessage {
-    let mut builder = RouteMessageBuilder::<Ipv4Addr>::new()
+    let mut builder = RouteMessageBuilder::<Ipv4Addr>::new_static()
         .output_interface(link.index)
         .priority(metric)
         .protocol(protocol);
@@ -126,7 +121,7 @@ fn ipv4(link: &Link, route: &StaticRoute, metric: u32, protocol: RouteProtocol) 
 }
 
 fn ipv6(link: &Link, route: &StaticRoute, metric: u32, protocol: RouteProtocol) -> RouteMessage {
-    let mut builder = RouteMessageBuilder::<Ipv6Addr>::new()
+    let mut builder = RouteMessageBuilder::<Ipv6Addr>::new_static()
         .output_interface(link.index)
         .priority(metric)
         .protocol(protocol);

@@ -25,7 +25,6 @@ const UPSTREAM_LIMIT: Duration = Duration::from_secs(20);
 const PAUSE: Duration = Duration::from_millis(100);
 
 /// Runs the relay. Its argument is the forwarded socket, and the supervisor passes the listening socket.
-#[must_use]
 pub fn run(args: Vec<OsString>) -> ExitCode {
     let Some(upstream) = args.into_iter().nth(1) else {
         eprintln!("usage: ssh-agent-relay SOCKET");

@@ -50,35 +50,33 @@ impl Watched {
 
 /// Builds the configuration of the ssh transport protocol.
 pub(crate) fn transport(key: PrivateKey, settings: &Settings) -> russh::server::Config {
-    let defaults = russh::server::Config::default();
+    let mut config = russh::server::Config::default();
     // These are not algorithms: they announce extensions of the protocol.
     let is_extension =
         |name: &&kex::Name| ["ext-info-", "kex-strict-"].iter().any(|it| name.as_ref().starts_with(it));
-    let extensions = defaults.preferred.kex.iter().filter(is_extension).copied();
+    let extensions = config.preferred.kex.iter().filter(is_extension).copied();
     let preferred = Preferred {
         kex: algorithms(settings, "KexAlgorithms").chain(extensions).collect(),
         cipher: algorithms(settings, "Ciphers").collect(),
         mac: algorithms(settings, "MACs").collect(),
-        ..defaults.preferred.clone()
+        ..config.preferred.clone()
     };
-    russh::server::Config {
-        server_id: russh::SshId::Standard("SSH-2.0-rmachine".into()),
-        methods: (&[MethodKind::PublicKey][..]).into(),
-        keys: vec![key],
-        preferred,
-        auth_rejection_time: Duration::from_millis(300),
-        auth_rejection_time_initial: Some(Duration::ZERO),
-        // `Connection` enforces `MaxAuthTries` for rejected keys. russh's limit is higher, because russh also counts
-        // attempts with other methods.
-        max_auth_attempts: defaults.max_auth_attempts + settings.number("MaxAuthTries").unwrap_or(0),
-        inactivity_timeout: None,
-        // ssh keepalives are off by default, so that a session survives while the client's computer is suspended. TCP
-        // detects clients that are gone.
-        keepalive_interval: settings.time("ClientAliveInterval").filter(|interval| !interval.is_zero()),
-        keepalive_max: settings.number("ClientAliveCountMax").unwrap_or(3),
-        nodelay: true,
-        ..defaults
-    }
+    config.server_id = russh::SshId::Standard("SSH-2.0-rmachine".into());
+    config.methods = (&[MethodKind::PublicKey][..]).into();
+    config.keys = vec![key];
+    config.preferred = preferred;
+    config.auth_rejection_time = Duration::from_millis(300);
+    config.auth_rejection_time_initial = Some(Duration::ZERO);
+    // `Connection` enforces `MaxAuthTries` for rejected keys. russh's limit is higher, because russh also counts
+    // attempts with other methods.
+    config.max_auth_attempts += settings.number("MaxAuthTries").unwrap_or(0);
+    config.inactivity_timeout = None;
+    // ssh keepalives are off by default, so that a session survives while the client's computer is suspended. TCP
+    // detects clients that are gone.
+    config.keepalive_interval = settings.time("ClientAliveInterval").filter(|interval| !interval.is_zero());
+    config.keepalive_max = settings.number("ClientAliveCountMax").unwrap_or(3);
+    config.nodelay = true;
+    config
 }
 
 fn algorithms<T: TryFrom<&'static str>>(settings: &Settings, keyword: &str) -> impl Iterator<Item = T> {

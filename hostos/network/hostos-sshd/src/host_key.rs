@@ -4,8 +4,8 @@ use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
 
-use rand::TryRngCore;
-use rand::rngs::OsRng;
+use rand::TryRng;
+use rand::rngs::SysRng;
 use replace_file::Durability;
 use russh::keys::ssh_key::private::{Ed25519Keypair, KeypairData};
 use russh::keys::ssh_key::{HashAlg, LineEnding, PrivateKey};
@@ -22,7 +22,7 @@ pub(crate) enum HostKeyError {
     #[error("cannot write the host key {}", path.display())]
     Write { path: PathBuf, source: io::Error },
     #[error("the kernel gave no random bytes for a host key")]
-    Random(#[source] rand::rand_core::OsError),
+    Random(#[source] rand::rngs::SysError),
 }
 
 /// The fingerprint of the machine's host key, as ssh clients show it. Creates the key if there is none.
@@ -48,7 +48,7 @@ pub(crate) fn load_or_make(path: &Path) -> Result<PrivateKey, HostKeyError> {
 
 fn make(path: &Path) -> Result<PrivateKey, HostKeyError> {
     let mut seed = [0; 32];
-    OsRng.try_fill_bytes(&mut seed).map_err(HostKeyError::Random)?;
+    SysRng.try_fill_bytes(&mut seed).map_err(HostKeyError::Random)?;
     let format = |source| HostKeyError::Format { path: path.to_owned(), source };
     let key = PrivateKey::new(KeypairData::from(Ed25519Keypair::from_seed(&seed)), "").map_err(format)?;
     let private = key.to_openssh(LineEnding::LF).map_err(format)?;

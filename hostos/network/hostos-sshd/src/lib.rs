@@ -41,7 +41,6 @@ pub use scp::run as run_scp;
 pub use sftp::run as run_sftp_server;
 
 /// Runs the ssh server until it is stopped.
-#[must_use]
 pub fn run(args: Vec<OsString>) -> ExitCode {
     let options = match options::parse(args) {
         Ok(options) => options,

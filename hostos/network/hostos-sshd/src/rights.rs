@@ -207,7 +207,7 @@ fn time(text: &str) -> Option<Timestamp> {
         part(12, 14)?,
         0,
     );
-    Some(at.ok()?.to_zoned(zone).ok()?.timestamp())
+    Some(at.ok()?.to_zoned_datetime(zone).ok()?.timestamp())
 }
 
 #[cfg(test)]

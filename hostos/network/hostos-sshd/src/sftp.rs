@@ -11,7 +11,8 @@ use std::process::ExitCode;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use russh_sftp::protocol::{
-    Attrs, Data, File, FileAttributes, Handle, Name, OpenFlags, Packet, Status, StatusCode, Version,
+    Attrs, Data, File, FileAttributes, Handle, Name, OpenFlags, Packet, SftpHandle, Status, StatusCode,
+    Version,
 };
 use russh_sftp::server::{Handler, StatusReply};
 use tokio::io::{join, stdin, stdout};
@@ -27,7 +28,6 @@ const LARGEST_READ: u32 = 255 * 1024;
 const HANDLES: usize = 256;
 
 /// Serves the client on stdin and stdout until it leaves.
-#[must_use]
 pub fn run(args: Vec<OsString>) -> ExitCode {
     let mut words = args.iter().skip(1).map(|word| word.to_string_lossy());
     while let Some(word) = words.next() {
@@ -61,7 +61,7 @@ enum Open {
 }
 
 struct Server {
-    handles: HashMap<String, Open>,
+    handles: HashMap<SftpHandle, Open>,
     next: u64,
     _ended: oneshot::Sender<()>,
 }
@@ -72,12 +72,12 @@ impl Server {
             return Err(failure(StatusCode::Failure, "too many open files"));
         }
         self.next += 1;
-        let handle = self.next.to_string();
+        let handle = SftpHandle::from(self.next.to_string());
         self.handles.insert(handle.clone(), open);
         Ok(Handle { id, handle })
     }
 
-    fn file(&self, handle: &str) -> Result<&DiskFile, StatusReply> {
+    fn file(&self, handle: &SftpHandle) -> Result<&DiskFile, StatusReply> {
         match self.handles.get(handle) {
             Some(Open::File(file)) => Ok(file),
             _ => Err(failure(StatusCode::Failure, "no such open file")),
@@ -215,14 +215,20 @@ impl Handler for Server {
         self.keep(id, Open::File(file))
     }
 
-    async fn close(&mut self, id: u32, handle: String) -> Result<Status, StatusReply> {
+    async fn close(&mut self, id: u32, handle: SftpHandle) -> Result<Status, StatusReply> {
         match self.handles.remove(&handle) {
             Some(_) => Ok(done(id)),
             None => Err(failure(StatusCode::Failure, "no such open file")),
         }
     }
 
-    async fn read(&mut self, id: u32, handle: String, offset: u64, length: u32) -> Result<Data, StatusReply> {
+    async fn read(
+        &mut self,
+        id: u32,
+        handle: SftpHandle,
+        offset: u64,
+        length: u32,
+    ) -> Result<Data, StatusReply> {
         let mut data = vec![0; length.min(LARGEST_READ) as usize];
         let count = self.file(&handle)?.read_at(&mut data, offset).map_err(refused)?;
         if count == 0 && length > 0 {
@@ -235,7 +241,7 @@ impl Handler for Server {
     async fn write(
         &mut self,
         id: u32,
-        handle: String,
+        handle: SftpHandle,
         offset: u64,
         data: Vec<u8>,
     ) -> Result<Status, StatusReply> {
@@ -253,7 +259,7 @@ impl Handler for Server {
         Ok(Attrs { id, attrs: attributes(&meta) })
     }
 
-    async fn fstat(&mut self, id: u32, handle: String) -> Result<Attrs, StatusReply> {
+    async fn fstat(&mut self, id: u32, handle: SftpHandle) -> Result<Attrs, StatusReply> {
         let meta = self.file(&handle)?.metadata().map_err(refused)?;
         Ok(Attrs { id, attrs: attributes(&meta) })
     }
@@ -271,7 +277,7 @@ impl Handler for Server {
     async fn fsetstat(
         &mut self,
         id: u32,
-        handle: String,
+        handle: SftpHandle,
         wanted: FileAttributes,
     ) -> Result<Status, StatusReply> {
         change_open(self.file(&handle)?, &wanted).map_err(refused)?;
@@ -283,7 +289,7 @@ impl Handler for Server {
         self.keep(id, Open::Dir(entries))
     }
 
-    async fn readdir(&mut self, id: u32, handle: String) -> Result<Name, StatusReply> {
+    async fn readdir(&mut self, id: u32, handle: SftpHandle) -> Result<Name, StatusReply> {
         let Some(Open::Dir(entries)) = self.handles.get_mut(&handle) else {
             return Err(failure(StatusCode::Failure, "no such open directory"));
         };
@@ -352,7 +358,7 @@ impl Handler for Server {
             "hardlink@openssh.com" => {
                 fs::hard_link(string(&mut data)?, string(&mut data)?).map_err(refused)?;
             }
-            "fsync@openssh.com" => self.file(&string(&mut data)?)?.sync_all().map_err(refused)?,
+            "fsync@openssh.com" => self.file(&string(&mut data)?.into())?.sync_all().map_err(refused)?,
             _ => return Err(self.unimplemented()),
         }
         Ok(Packet::Status(done(id)))

@@ -44,8 +44,7 @@ fn end_machine(next: hostos_units::ShutdownAction) -> Result<(), Box<dyn std::er
         _ => RebootMode::RB_POWER_OFF,
     };
     nix::unistd::sync();
-    reboot(mode)?;
-    Ok(())
+    reboot(mode)?
 }
 
 fn supervise(args: &[OsString]) -> Result<(), Box<dyn std::error::Error>> {

@@ -49,11 +49,7 @@ impl Sockets {
 
     /// Accepts at most one connection from each socket of a unit.
     pub(crate) fn accept(&self, id: UnitId) -> Vec<OwnedFd> {
-        let accept = |fd: &OwnedFd| {
-            let accepted = nix::sys::socket::accept4(fd.as_raw_fd(), SockFlag::SOCK_CLOEXEC).ok()?;
-            // SAFETY: accept4 has just created it, so it has no other owner.
-            Some(unsafe { OwnedFd::from_raw_fd(accepted) })
-        };
+        let accept = |fd: &OwnedFd| nix::sys::socket::accept4(fd, SockFlag::SOCK_CLOEXEC).ok();
         self.of(id).iter().filter_map(accept).collect()
     }
 

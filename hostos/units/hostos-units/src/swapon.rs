@@ -24,13 +24,11 @@ struct Area {
 }
 
 /// Runs `swapon`. The first argument is the program name.
-#[must_use]
 pub fn swapon(args: &[OsString]) -> ExitCode {
     finish("swapon", run(args, true))
 }
 
 /// Runs `swapoff`. The first argument is the program name.
-#[must_use]
 pub fn swapoff(args: &[OsString]) -> ExitCode {
     finish("swapoff", run(args, false))
 }

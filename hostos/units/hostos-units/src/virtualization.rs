@@ -55,7 +55,6 @@ pub(crate) fn is(parameter: &str) -> bool {
 }
 
 /// Runs `systemd-detect-virt`; `args[0]` is the program's name.
-#[must_use]
 pub fn detect_virt(args: &[OsString]) -> ExitCode {
     let (mut hypervisor, mut container) = detect();
     let mut is_quiet = false;

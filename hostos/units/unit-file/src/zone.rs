@@ -38,8 +38,9 @@ impl Zone {
     #[must_use]
     pub fn format(&self, format: &str, time: u64) -> String {
         let time = i64::try_from(time).ok().and_then(|time| Timestamp::from_microsecond(time).ok());
-        let text =
-            time.and_then(|time| jiff::fmt::strtime::format(format, &time.to_zoned(self.rules.clone())).ok());
+        let text = time.and_then(|time| {
+            jiff::fmt::strtime::format(format, &time.to_zoned_datetime(self.rules.clone())).ok()
+        });
         text.unwrap_or_default()
     }
 

@@ -23,7 +23,7 @@ impl EfiProgram {
     pub fn parse(file: &[u8]) -> Option<Self> {
         let header = file.get(number::<4>(file, 0x3c)?..)?.strip_prefix(b"PE\0\0")?;
         let (optional, sections) = header.get(20..)?.split_at_checked(number::<2>(header, 16)?)?;
-        let mut sections = sections.chunks_exact(SECTION_ENTRY).take(number::<2>(header, 2)?);
+        let mut sections = sections.as_chunks::<SECTION_ENTRY>().0.iter().take(number::<2>(header, 2)?);
         let sbat = sections.find(|section| section.starts_with(b".sbat\0"))?;
         let content = file.get(number::<4>(sbat, 20)?..)?.get(..number::<4>(sbat, 16)?)?;
         let text = std::str::from_utf8(content.split(|byte| *byte == 0).next()?).ok()?;

@@ -106,7 +106,8 @@ impl Volume {
             let listing =
                 medium.read_at(found.size.max(self.cluster_size().min(REGION)) as usize, found.start)?;
             let name = short_name(name);
-            let Some(entry) = listing.chunks_exact(ENTRY).find(|entry| entry.starts_with(name.as_bytes()))
+            let Some(entry) =
+                listing.as_chunks::<ENTRY>().0.iter().find(|entry| entry.starts_with(name.as_bytes()))
             else {
                 return Ok(None);
             };
@@ -248,7 +249,7 @@ impl Plan {
         let mut directories = BTreeSet::new();
         let mut listings = vec![medium.read_at(REGION as usize, volume.region(3))?];
         while let Some(listing) = listings.pop() {
-            let entries = listing.chunks_exact(ENTRY).take_while(|entry| entry[0] != 0);
+            let entries = listing.as_chunks::<ENTRY>().0.iter().take_while(|entry| entry[0] != 0);
             // The parts of a long name have the label's attribute too.
             for entry in entries.filter(|entry| entry[0] != DELETED && entry[11] & VOLUME_LABEL == 0) {
                 let chain = self.chain(first_cluster(entry));
@@ -311,8 +312,8 @@ impl Plan {
             .find(|(first, range)| *first as u64 >= FIRST_CLUSTER && range.iter().all(|next| *next == 0))
             .ok_or(DiskError::TooLarge(self.volume.extent.size))?;
         let last = first + count - 1;
-        for cluster in first..last {
-            self.table[cluster] = cluster as u16 + 1;
+        for (entry, next) in self.table[first..last].iter_mut().zip(first + 1..) {
+            *entry = next as u16;
         }
         self.table[last] = END_OF_CHAIN;
         Ok(first as u16)

@@ -45,7 +45,7 @@ impl MemoryDisk {
         for (at, cluster) in (first_data..).zip(self.written.keys()) {
             put(table_of[&(cluster / PER_TABLE)] * CLUSTER + 8 * (cluster % PER_TABLE), at, SOLE);
         }
-        for count in image[2 * CLUSTER..][..2 * clusters].chunks_exact_mut(2) {
+        for count in image[2 * CLUSTER..][..2 * clusters].as_chunks_mut::<2>().0 {
             count.copy_from_slice(&1u16.to_be_bytes());
         }
         self.written.into_values().for_each(|cluster| image.extend_from_slice(&cluster));

@@ -112,7 +112,6 @@ enum Format {
 }
 
 /// Runs the program `hostos`. `base` defines its other subcommands, and `other` runs them.
-#[must_use]
 pub fn run(args: Vec<OsString>, base: clap::Command, other: fn(Vec<OsString>) -> ExitCode) -> ExitCode {
     let matches = Command::augment_subcommands(base).get_matches_from(&args);
     let Ok(command) = Command::from_arg_matches(&matches) else { return other(args) };

@@ -20,7 +20,7 @@ pub(crate) fn format(format: &[u8], seconds: f64, is_utc: bool) -> Result<String
     let config = Config::new().custom(PosixCustom::new()).lenient(true);
     Timestamp::from_second(seconds as i64)
         .and_then(|time| {
-            BrokenDownTime::from(&time.to_zoned(zone(is_utc))).to_string_with_config(&config, format)
+            BrokenDownTime::from(&time.to_zoned_datetime(zone(is_utc))).to_string_with_config(&config, format)
         })
         .map_err(|error| Error::Failed(format!("strftime: {error}")))
 }

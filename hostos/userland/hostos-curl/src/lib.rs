@@ -29,13 +29,11 @@ use options::Options;
 const MISUSED: u8 = 2;
 
 /// Runs `curl`. The first argument is the program's name.
-#[must_use]
 pub fn run(args: Vec<OsString>) -> ExitCode {
     Options::parse(args).map_or_else(|usage| misused(&usage), |options| block_on(transfer::all(&options)))
 }
 
 /// Runs `wget`. The first argument is the program's name.
-#[must_use]
 pub fn run_wget(args: Vec<OsString>) -> ExitCode {
     wget::Wget::read(args).map_or_else(|usage| misused(&usage), |call| block_on(call.all()))
 }

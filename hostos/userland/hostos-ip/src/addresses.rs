@@ -72,7 +72,7 @@ struct BriefAddress {
 }
 
 pub(crate) async fn list(handle: &Handle) -> Result<Vec<Address>, IpError> {
-    let messages: Vec<_> = handle.address().get().execute().try_collect().await.map_err(IpError::Kernel)?;
+    let messages: Vec<_> = handle.address().dump().execute().try_collect().await.map_err(IpError::Kernel)?;
     Ok(messages.into_iter().filter_map(read).collect())
 }
 
@@ -212,13 +212,13 @@ impl Address {
             (AddressFlags::Secondary, secondary),
             (AddressFlags::Tentative, "tentative"),
             (AddressFlags::Deprecated, "deprecated"),
-            (AddressFlags::Homeaddress, "home"),
-            (AddressFlags::Nodad, "nodad"),
-            (AddressFlags::Dadfailed, "dadfailed"),
+            (AddressFlags::HomeAddress, "home"),
+            (AddressFlags::NoDad, "nodad"),
+            (AddressFlags::DadFailed, "dadfailed"),
             (AddressFlags::Optimistic, "optimistic"),
-            (AddressFlags::Managetempaddr, "mngtmpaddr"),
-            (AddressFlags::Noprefixroute, "noprefixroute"),
-            (AddressFlags::Mcautojoin, "autojoin"),
+            (AddressFlags::ManageTempAddr, "mngtmpaddr"),
+            (AddressFlags::NoPrefixRoute, "noprefixroute"),
+            (AddressFlags::McAutoJoin, "autojoin"),
             (AddressFlags::StablePrivacy, "stable-privacy"),
         ];
         let mut words: Vec<&'static str> =

@@ -46,7 +46,6 @@ fn reason(error: &rtnetlink::Error) -> String {
 const MISUSED: u8 = 255;
 
 /// Runs `ip`. The first argument is the program's name.
-#[must_use]
 pub fn run(args: Vec<OsString>) -> ExitCode {
     let words: Vec<String> = args.iter().skip(1).map(|arg| arg.to_string_lossy().into_owned()).collect();
     if words.first().is_some_and(|word| word == "-V" || word == "-Version") {

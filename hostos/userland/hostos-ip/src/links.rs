@@ -83,7 +83,7 @@ struct BriefJson {
 
 /// Every interface, in the kernel's order.
 pub(crate) async fn list(handle: &Handle, with_statistics: bool) -> Result<Vec<Link>, IpError> {
-    let messages: Vec<_> = handle.link().get().execute().try_collect().await.map_err(IpError::Kernel)?;
+    let messages: Vec<_> = handle.link().dump().execute().try_collect().await.map_err(IpError::Kernel)?;
     let mut links: Vec<Link> = messages.into_iter().map(|message| read(message, with_statistics)).collect();
     links.sort_by_key(|link| link.index);
     Ok(links)
@@ -207,7 +207,7 @@ impl Link {
             text.push_str(&display::hardware(&self.hardware, self.layer));
         }
         if !self.broadcast.is_empty() {
-            let word = if self.flags.contains(LinkFlags::Pointopoint) { "peer" } else { "brd" };
+            let word = if self.flags.contains(LinkFlags::PointToPoint) { "peer" } else { "brd" };
             text.push_str(&format!(" {word} {}", display::hardware(&self.broadcast, self.layer)));
         }
         if let Some(id) = self.peer_namespace {

@@ -28,7 +28,7 @@ struct Neighbour {
 
 pub(crate) async fn show(call: &Call, handle: &Handle, links: &[Link]) -> Result<String, IpError> {
     let messages: Vec<_> =
-        handle.neighbours().get().execute().try_collect().await.map_err(IpError::Kernel)?;
+        handle.neighbour().dump().execute().try_collect().await.map_err(IpError::Kernel)?;
     let mut found: Vec<Neighbour> = messages.into_iter().filter_map(|message| read(message, links)).collect();
     found.retain(|neighbour| {
         let family = if neighbour.dst.is_ipv4() { Family::Four } else { Family::Six };

@@ -15,7 +15,6 @@ const STATES: [&str; 6] = ["off", "no-carrier", "carrier", "degraded", "enslaved
 
 /// Runs `networkctl`. The first argument is the program's name. Commands other than `list` and `status` go to
 /// `otherwise`.
-#[must_use]
 pub fn networkctl(args: Vec<OsString>, otherwise: fn(Vec<OsString>) -> ExitCode) -> ExitCode {
     let words = args.iter().skip(1).map(|arg| arg.to_string_lossy().into_owned());
     let (options, words): (Vec<_>, Vec<_>) = words.partition(|word| word.starts_with('-'));

@@ -5,8 +5,8 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use futures_util::TryStreamExt as _;
 use rtnetlink::packet_route::AddressFamily;
 use rtnetlink::packet_route::route::{
-    RouteAddress, RouteAttribute, RouteFlags, RouteHeader, RouteMessage, RouteMetric, RoutePreference,
-    RouteProtocol, RouteScope, RouteType,
+    RouteAddress, RouteAttribute, RouteFlags, RouteMessage, RouteMetric, RoutePreference, RouteProtocol,
+    RouteScope, RouteType,
 };
 use rtnetlink::{Handle, RouteMessageBuilder};
 use serde::Serialize;
@@ -88,26 +88,20 @@ pub(crate) async fn gateways(handle: &Handle, links: &[Link]) -> Result<Vec<(IpA
 }
 
 async fn all(handle: &Handle, family: Family) -> Result<Vec<RouteMessage>, IpError> {
-    let mut request = match family {
-        Family::Four => RouteMessageBuilder::<Ipv4Addr>::new().build(),
-        Family::Six => RouteMessageBuilder::<Ipv6Addr>::new().build(),
+    let family = match family {
+        Family::Four => AddressFamily::Inet,
+        Family::Six => AddressFamily::Inet6,
     };
-    // The builder's defaults are for new routes. A query must leave those fields unspecified.
-    request.header = RouteHeader { address_family: request.header.address_family, ..RouteHeader::default() };
-    handle.route().get(request).execute().try_collect().await.map_err(IpError::Kernel)
+    handle.route().dump().match_family(family).execute().try_collect().await.map_err(IpError::Kernel)
 }
 
 async fn get(handle: &Handle, address: IpAddr) -> Result<Vec<RouteMessage>, IpError> {
-    let mut request = match address {
+    let key = match address {
         IpAddr::V4(v4) => RouteMessageBuilder::<Ipv4Addr>::new().destination_prefix(v4, 32).build(),
         IpAddr::V6(v6) => RouteMessageBuilder::<Ipv6Addr>::new().destination_prefix(v6, 128).build(),
     };
-    request.header = RouteHeader {
-        address_family: request.header.address_family,
-        destination_prefix_length: request.header.destination_prefix_length,
-        ..RouteHeader::default()
-    };
-    handle.route().get(request).execute().try_collect().await.map_err(IpError::Kernel)
+    let request = handle.route().lookup(key).map_err(IpError::Kernel)?;
+    request.execute().try_collect().await.map_err(IpError::Kernel)
 }
 
 fn table(message: &RouteMessage) -> u32 {
@@ -171,7 +165,7 @@ fn read(message: &RouteMessage, links: &[Link], call: &Call) -> Route {
             RouteAttribute::Uid(uid) if call.get.is_some() => route.uid = Some(*uid),
             RouteAttribute::Metrics(list) => route.metrics.extend(metrics(list)),
             RouteAttribute::CacheInfo(info) if !v4 && info.expires != 0 => {
-                route.expires = Some(info.expires / 100);
+                route.expires = u32::try_from(info.expires / 100).ok();
             }
             RouteAttribute::Preference(preference) => {
                 route.pref = match preference {
@@ -190,8 +184,8 @@ fn read(message: &RouteMessage, links: &[Link], call: &Call) -> Route {
 fn metrics(list: &[RouteMetric]) -> Option<serde_json::Map<String, serde_json::Value>> {
     let known = list.iter().filter_map(|metric| match metric {
         RouteMetric::Mtu(value) => Some(("mtu".to_owned(), (*value).into())),
-        RouteMetric::Advmss(value) => Some(("advmss".to_owned(), (*value).into())),
-        RouteMetric::Hoplimit(value) => Some(("hoplimit".to_owned(), (*value).into())),
+        RouteMetric::AdvMss(value) => Some(("advmss".to_owned(), (*value).into())),
+        RouteMetric::HopLimit(value) => Some(("hoplimit".to_owned(), (*value).into())),
         _ => None,
     });
     let known: serde_json::Map<_, _> = known.collect();
@@ -227,7 +221,7 @@ fn scope(scope: RouteScope) -> Option<String> {
         RouteScope::Site => Some("site".to_owned()),
         RouteScope::Link => Some("link".to_owned()),
         RouteScope::Host => Some("host".to_owned()),
-        RouteScope::NoWhere => Some("nowhere".to_owned()),
+        RouteScope::Nowhere => Some("nowhere".to_owned()),
         RouteScope::Other(number) => Some(number.to_string()),
         _ => None,
     }
@@ -236,9 +230,9 @@ fn scope(scope: RouteScope) -> Option<String> {
 fn flags(flags: RouteFlags) -> Vec<&'static str> {
     let names = [
         (RouteFlags::Dead, "dead"),
-        (RouteFlags::Onlink, "onlink"),
+        (RouteFlags::OnLink, "onlink"),
         (RouteFlags::Pervasive, "pervasive"),
-        (RouteFlags::Linkdown, "linkdown"),
+        (RouteFlags::LinkDown, "linkdown"),
         (RouteFlags::Unresolved, "unresolved"),
     ];
     names.into_iter().filter(|(flag, _)| flags.contains(*flag)).map(|(_, name)| name).collect()

@@ -115,7 +115,6 @@ struct Call {
 }
 
 /// Runs `jq`. The first argument is the program's name.
-#[must_use]
 pub fn run(args: Vec<OsString>) -> ExitCode {
     let call = match Call::try_parse_from(args) {
         Ok(call) => call,
@@ -205,7 +204,7 @@ impl Call {
         ];
         let mut named = Map::new();
         for (words, convert) in kinds {
-            for pair in words.chunks_exact(2) {
+            for pair in words.as_chunks::<2>().0 {
                 named.insert(pair[0].as_str().into(), convert(&pair[1])?);
             }
         }

@@ -20,13 +20,13 @@ pub(crate) fn break_down(time: &Value, zone: &TimeZone) -> Outcome {
 /// Implements `mktime`.
 pub(crate) fn seconds(time: Value) -> Outcome {
     time.items()?;
-    let zoned = civil(&time, &TimeZone::UTC)?.to_zoned(TimeZone::UTC).map_err(Error::str)?;
+    let zoned = civil(&time, &TimeZone::UTC)?.to_zoned_datetime(TimeZone::UTC).map_err(Error::str)?;
     Ok((zoned.timestamp().as_second() as f64).into())
 }
 
 /// Implements `strftime` and `strflocaltime`.
 pub(crate) fn format(time: &Value, format: &Value, zone: TimeZone) -> Outcome {
-    let zoned = civil(time, &zone)?.to_zoned(zone).map_err(Error::str)?;
+    let zoned = civil(time, &zone)?.to_zoned_datetime(zone).map_err(Error::str)?;
     strtime::format(format.text()?, &zoned).map(Value::from).map_err(Error::str)
 }
 

@@ -18,7 +18,6 @@ use std::process::ExitCode;
 use anyhow::{Context as _, Result};
 
 /// Runs `ssh`. The first argument is the program's name. Errors of ssh itself give exit code 255.
-#[must_use]
 pub fn ssh(args: Vec<OsString>) -> ExitCode {
     run("ssh", 255, args, |call: options::Call| {
         let settings = options::Settings::read(&call)?;
@@ -31,7 +30,6 @@ pub fn ssh(args: Vec<OsString>) -> ExitCode {
 }
 
 /// Runs `ssh-keygen`. The first argument is the program's name.
-#[must_use]
 pub fn keygen(args: Vec<OsString>) -> ExitCode {
     run("ssh-keygen", 1, args, keygen::run)
 }

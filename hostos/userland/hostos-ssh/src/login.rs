@@ -58,11 +58,9 @@ pub(crate) async fn connect(
     let host = settings.get("hostname");
     let port = settings.number("port")?.unwrap_or(22);
     let known = KnownHost::read(settings, port)?;
-    let mut config = client::Config {
-        keepalive_interval: settings.seconds("serveraliveinterval")?,
-        keepalive_max: settings.number("serveralivecountmax")?.unwrap_or(3).into(),
-        ..client::Config::default()
-    };
+    let mut config = client::Config::default();
+    config.keepalive_interval = settings.seconds("serveraliveinterval")?;
+    config.keepalive_max = settings.number("serveralivecountmax")?.unwrap_or(3).into();
     // A server with several keys must present one of a kind that is on file.
     config.preferred.key.to_mut().sort_by_key(|kind| {
         !known

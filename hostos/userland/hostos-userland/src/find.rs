@@ -81,9 +81,10 @@ fn rounded_up(test: &str, minutes: &str) -> Vec<String> {
 
 fn end_of_today() -> SystemTime {
     crate::system::complete_time_zone();
-    let now = jiff::Zoned::now();
+    let now = jiff::ZonedDateTime::now();
     let since_midnight = now.time().duration_since(jiff::civil::Time::midnight()).unsigned_abs();
-    SystemTime::from(now.timestamp()) - since_midnight + Duration::from_secs(24 * 3600)
+    SystemTime::UNIX_EPOCH + now.timestamp().as_duration().unsigned_abs() - since_midnight
+        + Duration::from_secs(24 * 3600)
 }
 
 struct AtTime {

@@ -4,7 +4,7 @@ use std::ffi::OsString;
 use std::process::{Command, ExitCode, Stdio};
 
 use clap::Parser;
-use jiff::Zoned;
+use jiff::ZonedDateTime;
 
 /// The name of the timer and service of a scheduled shutdown.
 const UNIT: &str = "scheduled-shutdown";
@@ -43,7 +43,7 @@ pub(crate) fn run(args: Vec<OsString>) -> ExitCode {
         Ok(call) => call,
         Err(usage) => return crate::misused(&usage),
     };
-    let now = Zoned::now();
+    let now = ZonedDateTime::now();
     let Some(delay) = delay(&call.time, &now).or(call.cancel.then_some(0)) else {
         return crate::failed(
             "shutdown",
@@ -86,7 +86,7 @@ fn execute(words: &[&str]) -> bool {
 
 /// Returns the seconds until `time`, which is `now`, `HH:MM` or a number of minutes. Returns `None` if `time` is
 /// invalid.
-fn delay(time: &str, now: &Zoned) -> Option<u64> {
+fn delay(time: &str, now: &ZonedDateTime) -> Option<u64> {
     let Some((hour, minute)) = time.split_once(':') else {
         return if time == "now" {
             Some(0)
@@ -109,8 +109,10 @@ mod tests {
 
     #[test]
     fn a_time_of_day_that_has_passed_means_tomorrow() {
-        let now =
-            jiff::civil::date(2026, 1, 1).at(12, 0, 0, 0).to_zoned(jiff::tz::TimeZone::UTC).expect("a time");
+        let now = jiff::civil::date(2026, 1, 1)
+            .at(12, 0, 0, 0)
+            .to_zoned_datetime(jiff::tz::TimeZone::UTC)
+            .expect("a time");
         let delays =
             ["now", "+0", "+5", "12:30", "11:00", "25:00", "soon", "-1"].map(|time| delay(time, &now));
         assert_eq!(delays, [Some(0), Some(0), Some(300), Some(1800), Some(23 * 3600), None, None, None]);

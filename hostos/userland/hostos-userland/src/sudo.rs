@@ -103,7 +103,8 @@ fn execute(call: &Call) -> ExitCode {
         accounts::name_user(&mut command, &user);
     }
     let error = command.envs(call.variables.iter().filter_map(|pair| pair.split_once('='))).exec();
-    crate::not_started("sudo", &words[0], &error);
+    // sudo exits with 1 whatever the reason, unlike a shell.
+    let _ = crate::not_started("sudo", &words[0], &error);
     ExitCode::FAILURE
 }
 

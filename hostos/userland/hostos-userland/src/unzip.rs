@@ -89,7 +89,7 @@ impl Call {
             writeln!(out, "  Length      Date    Time    Name\n---------  ---------- -----   ----")?;
         }
         for index in 0..archive.len() {
-            let name = archive.name_for_index(index).unwrap_or_default().to_owned();
+            let name = archive.name_for_index(index).transpose()?.unwrap_or_default().into_owned();
             let matches = |patterns: &[String]| patterns.iter().any(|pattern| glob::matches(pattern, &name));
             if matches(&self.exclude) || !self.members.is_empty() && !matches(&self.members) {
                 continue;
@@ -115,8 +115,10 @@ impl Call {
         } else if self.test && self.quiet < 2 {
             writeln!(out, "No errors detected in compressed data of {}.", self.archive.display())?;
         }
-        for pattern in
-            self.members.iter().filter(|it| !archive.file_names().any(|name| glob::matches(it, name)))
+        for pattern in self
+            .members
+            .iter()
+            .filter(|it| !archive.file_names().flatten().any(|name| glob::matches(it, &name)))
         {
             eprintln!("caution: filename not matched:  {pattern}");
             code = NO_MATCH;
@@ -125,7 +127,7 @@ impl Call {
     }
 
     fn extract(&self, member: &mut ZipFile<'_, impl Read>) -> io::Result<u8> {
-        let name = PathBuf::from(member.name());
+        let name = PathBuf::from(member.name()?.as_ref());
         if name.components().any(|part| part == Component::ParentDir) {
             return Err(io::Error::other("it leads out of the directory"));
         }
@@ -175,9 +177,10 @@ impl Call {
         let mut out = OpenOptions::new().write(true).create_new(true).open(&path)?;
         mode.map_or(Ok(()), |mode| out.set_permissions(Permissions::from_mode(mode)))?;
         io::copy(member, &mut out)?;
-        if let Some(time) = modified(member).and_then(|time| time.to_zoned(jiff::tz::TimeZone::system()).ok())
+        if let Some(time) =
+            modified(member).and_then(|time| time.to_zoned_datetime(jiff::tz::TimeZone::system()).ok())
         {
-            out.set_modified(time.timestamp().into())?;
+            out.set_modified(time.timestamp().try_into().map_err(io::Error::other)?)?;
         }
         Ok(0)
     }

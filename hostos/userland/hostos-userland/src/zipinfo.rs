@@ -38,8 +38,8 @@ pub(crate) fn run(args: Vec<OsString>) -> ExitCode {
         let mut archive = ZipArchive::new(BufReader::new(file))?;
         for index in 0..archive.len() {
             let member = archive.by_index_raw(index)?;
-            let name = member.name();
-            let matches = |patterns: &[String]| patterns.iter().any(|pattern| glob::matches(pattern, name));
+            let name = member.name()?;
+            let matches = |patterns: &[String]| patterns.iter().any(|pattern| glob::matches(pattern, &name));
             if matches(&call.exclude) || !call.members.is_empty() && !matches(&call.members) {
                 continue;
             }

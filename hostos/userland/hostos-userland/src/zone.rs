@@ -41,7 +41,7 @@ fn read(path: &Path) -> Option<TimeZone> {
 pub fn strftime(format: &str, second: i64, zone: &TimeZone) -> String {
     let Ok(time) = Timestamp::from_second(second) else { return format.to_owned() };
     let config = Config::new().custom(PosixCustom::new()).lenient(true);
-    let time = BrokenDownTime::from(&time.to_zoned(zone.clone()));
+    let time = BrokenDownTime::from(&time.to_zoned_datetime(zone.clone()));
     time.to_string_with_config(&config, format).unwrap_or_else(|_| format.to_owned())
 }
 

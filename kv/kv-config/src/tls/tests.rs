@@ -51,7 +51,7 @@ fn client(ca: &str, (cert, key): &(String, String)) -> Arc<rustls::ClientConfig>
     roots.add(CertificateDer::from_pem_slice(ca.as_bytes()).expect("PEM")).expect("a CA");
     let chain = vec![CertificateDer::from_pem_slice(cert.as_bytes()).expect("PEM")];
     let key = PrivateKeyDer::from_pem_slice(key.as_bytes()).expect("PEM");
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = Arc::new(net_tls::provider());
     let builder = rustls::ClientConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
         .expect("versions");

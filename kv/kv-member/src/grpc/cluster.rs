@@ -124,8 +124,8 @@ impl Members {
             return Ok(away(node, &self.core().peers));
         }
         let reported = node.call_member(None, Kind::Membership, Bytes::new()).await?;
-        let ids = reported.chunks_exact(8).filter_map(|id| id.try_into().ok());
-        Ok(ids.map(u64::from_be_bytes).collect())
+        let (ids, _) = reported.as_chunks::<8>();
+        Ok(ids.iter().copied().map(u64::from_be_bytes).collect())
     }
 
     /// Checks that the leader can still reach a quorum of the voters after the member `id` is removed. Removing an

@@ -59,7 +59,7 @@ impl Files {
 
     /// Builds a client's TLS settings, without checking that `key` belongs to the certificate `cert`.
     fn client(&self, cert: &str, key: &str, version: &'static rustls::SupportedProtocolVersion) -> Tls {
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = Arc::new(net_tls::provider());
         let chain =
             |name| CertificateDer::pem_file_iter(self.path(&format!("{name}.crt"))).expect("read").flatten();
         let key = PrivateKeyDer::from_pem_file(self.path(&format!("{key}.key"))).expect("read");

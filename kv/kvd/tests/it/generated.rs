@@ -14,7 +14,7 @@ use kv_client::op;
 use kv_core::{Backend, LogEntry, MAX_TXN_DEPTH, Memory, Pairs, State, check_op};
 use prost::Message as _;
 use prost_reflect::{DescriptorPool, DynamicMessage, Kind as FieldKind, MessageDescriptor, Value};
-use rand::{Rng as _, SeedableRng as _, rngs::StdRng, seq::IndexedRandom as _};
+use rand::{RngExt as _, SeedableRng as _, rngs::StdRng, seq::IndexedRandom as _};
 
 use crate::{
     kvctl::alone,

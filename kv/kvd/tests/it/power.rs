@@ -33,7 +33,7 @@ fn client(urls: impl IntoIterator<Item = String>, limit: Duration) -> Client {
 
 /// Writes keys continuously, ignoring errors, and records the writes that were acknowledged.
 async fn write(client: Client, number: usize, epoch: Instant, records: Arc<Mutex<Vec<Record>>>) {
-    for turn in 0.. {
+    for turn in 0..u32::MAX {
         let key = format!("k{}", turn % 5);
         let value = format!("{number}/{turn}");
         let began = epoch.elapsed();

@@ -63,7 +63,7 @@ fn advice(settings: &AmazonEc2) -> String {
 
 fn tags(settings: &AmazonEc2, launch: &Launch<'_>) -> Vec<(String, String)> {
     let mut tags = std::collections::BTreeMap::from([("Name".to_owned(), launch.machine.name.to_string())]);
-    tags.extend(settings.tags.chunks_exact(2).map(|pair| (pair[0].clone(), pair[1].clone())));
+    tags.extend(settings.tags.as_chunks::<2>().0.iter().map(|pair| (pair[0].clone(), pair[1].clone())));
     tags.extend(settings.cluster.clone().map(|cluster| (CLUSTER_TAG.to_owned(), cluster)));
     tags.extend(launch.owner.labels());
     tags.into_iter().collect()

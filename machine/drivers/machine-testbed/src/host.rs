@@ -112,7 +112,9 @@ impl System {
         let configured =
             self.files.lock().ok()?.get("/etc/ssh/ssh_host_ed25519_key").map(PrivateKey::from_openssh);
         let keys = vec![configured.unwrap_or_else(|| Ok(Ed25519Keypair::from_seed(&[7; 32]).into())).ok()?];
-        run_stream(Arc::new(Config { keys, ..Config::default() }), stream, self).await.ok()?.await.ok()
+        let mut config = Config::default();
+        config.keys = keys;
+        run_stream(Arc::new(config), stream, self).await.ok()?.await.ok()
     }
 
     async fn serve_engine(self, stream: TcpStream) -> Option<()> {

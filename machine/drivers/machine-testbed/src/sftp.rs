@@ -1,6 +1,6 @@
 //! The part of SFTP by which rmachine replaces a file on the fake host.
 
-use russh_sftp::protocol::{FileAttributes, Handle, OpenFlags, Status, StatusCode};
+use russh_sftp::protocol::{FileAttributes, Handle, OpenFlags, SftpHandle, Status, StatusCode};
 use russh_sftp::server::Handler;
 
 use crate::host::Files;
@@ -24,21 +24,22 @@ impl Handler for Uploads {
         _: OpenFlags,
         _: FileAttributes,
     ) -> Result<Handle, StatusCode> {
-        Ok(Handle { id, handle: path })
+        Ok(Handle { id, handle: path.into() })
     }
 
     async fn write(
         &mut self,
         id: u32,
-        path: String,
+        handle: SftpHandle,
         _offset: u64,
         data: Vec<u8>,
     ) -> Result<Status, StatusCode> {
+        let path = String::from_utf8(handle.into_bytes()).map_err(|_| StatusCode::Failure)?;
         self.files.lock().map_err(|_| StatusCode::Failure)?.entry(path).or_default().extend(data);
         Ok(success(id))
     }
 
-    async fn close(&mut self, id: u32, _path: String) -> Result<Status, StatusCode> {
+    async fn close(&mut self, id: u32, _: SftpHandle) -> Result<Status, StatusCode> {
         Ok(success(id))
     }
 

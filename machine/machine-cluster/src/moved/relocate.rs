@@ -9,7 +9,7 @@ use machine_control::context::Context;
 use machine_control::failure::{self, Failure};
 use machine_control::machine::{Machine, locked, refuse_unfinished};
 use machine_control::progress::Printer;
-use machine_control::tasks::each;
+use machine_control::tasks::try_each;
 use machine_control::{address, ssh};
 use machine_core::cluster::Cluster;
 use machine_types::MachineName;
@@ -26,7 +26,7 @@ const RETURN_TIMEOUT: Duration = Duration::from_secs(180);
 /// quorum, and can be repeated.
 pub fn relocate(context: &Context, moves: &BTreeMap<MachineName, Ipv4Addr>) -> Result<(), Failure> {
     let names = Vec::from_iter(moves.keys().cloned());
-    each(&names, |name| confirm(context, name, moves[name]))?;
+    try_each(&names, |name| confirm(context, name, moves[name]))?;
     let mut clusters = BTreeSet::new();
     for (name, new) in moves {
         let (machine, _lock) = locked(context, name)?;
@@ -37,7 +37,7 @@ pub fn relocate(context: &Context, moves: &BTreeMap<MachineName, Ipv4Addr>) -> R
         }
         clusters.extend(machine.record.host_options.cluster);
     }
-    each(&names, |name| follow(context, &Machine::load(context, name)?))?;
+    try_each(&names, |name| follow(context, &Machine::load(context, name)?))?;
     clusters.iter().try_for_each(|cluster| reunite(context, cluster, &names))
 }
 
@@ -74,7 +74,7 @@ fn reunite(context: &Context, name: &MachineName, moved: &[MachineName]) -> Resu
     let record = &cluster::load(context, name)?;
     let printer = Printer::new(name);
     printer.step("passing the addresses to its machines");
-    each(&Vec::from_iter(record.members.keys()), |member| {
+    try_each(&Vec::from_iter(record.members.keys()), |member| {
         let outcome = notify(context, record, member);
         let outcome =
             outcome.map_err(|failure| failure.within(&format!("`{member}` did not get the addresses")));

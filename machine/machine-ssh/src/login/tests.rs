@@ -58,11 +58,10 @@ async fn serve(public: PublicKey) -> SocketAddr {
     let address = listener.local_addr().expect("an address");
     let host_key =
         PrivateKey::new(KeypairData::from(Ed25519Keypair::from_seed(&[7; 32])), "").expect("a key");
-    let config = Arc::new(russh::server::Config {
-        keys: vec![host_key],
-        auth_rejection_time: Duration::ZERO,
-        ..russh::server::Config::default()
-    });
+    let mut config = russh::server::Config::default();
+    config.keys = vec![host_key];
+    config.auth_rejection_time = Duration::ZERO;
+    let config = Arc::new(config);
     tokio::spawn(async move {
         while let Ok((stream, _)) = listener.accept().await {
             let config = Arc::clone(&config);

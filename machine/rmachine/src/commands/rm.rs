@@ -17,7 +17,7 @@ use machine_control::joined::provider;
 use machine_control::machine::{Machine, known};
 use machine_control::planner::{Approval, Consent, Plan};
 use machine_control::progress;
-use machine_control::tasks::each;
+use machine_control::tasks::{each, try_each};
 use machine_core::cluster::Cluster;
 use machine_core::files::{LOGIN_KEY, LOGIN_PUBLIC_KEY};
 use machine_driver::Scope;
@@ -58,7 +58,7 @@ pub(crate) fn run(context: &Context, args: &Rm) -> Result<ExitCode, Failure> {
     let removal = Removal::check(context, &args.names, args.force, consent, &mut plan)?;
     let removal = Removal { erase: args.erase, ..removal };
     if args.erase {
-        each(&removal.machines, |name| check_erase(context, name, args.force))?;
+        try_each(&removal.machines, |name| check_erase(context, name, args.force))?;
     }
     let machines = removal.machines.clone();
     let action = if args.erase { Action::Erase } else { Action::Remove };

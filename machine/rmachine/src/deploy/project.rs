@@ -260,7 +260,7 @@ impl Files for Workstation<'_> {
         }
         // After an error, the translation reports the variable as unset.
         self.interpolate(name).unwrap_or_else(|failure| {
-            failure.print();
+            failure.report();
             None
         })
     }

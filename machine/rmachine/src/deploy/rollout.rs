@@ -310,7 +310,7 @@ impl Rollout<'_> {
         if failure.code == Failure::INTERRUPTED {
             return failure.hint(format!("stack {stack} is partly deployed, and the same command continues"));
         }
-        failure.print();
+        failure.report();
         let undone = undo::perform(self.swarm, self.lock, stack, changes, self.settings).and_then(|()| {
             failure::warn(self.remove_unused_files(false));
             self.lock.edit(self.swarm, |record| {
@@ -323,7 +323,7 @@ impl Rollout<'_> {
         match undone {
             Ok(()) => Failure::new(format!("the deployment of stack {stack} has failed, and was taken back")),
             Err(failure) => {
-                failure.print();
+                failure.report();
                 Failure::new(format!(
                     "the deployment of stack {stack} has failed, and could not be taken back in full"
                 ))

@@ -49,7 +49,7 @@ fn secure(stream: TcpStream, identity: Option<(String, String)>) -> Option<Strea
     let (cert, key) = identity?;
     let cert = CertificateDer::from_pem_slice(cert.as_bytes()).ok()?;
     let key = PrivateKeyDer::from_pem_slice(key.as_bytes()).ok()?;
-    let mut config = ServerConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
+    let mut config = ServerConfig::builder_with_provider(Arc::new(net_tls::provider()))
         .with_safe_default_protocol_versions()
         .ok()?
         .with_no_client_auth()

@@ -20,7 +20,7 @@ use std::time::Duration;
 use std::{env, fs, thread};
 
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use self::client::{Answer, Client};
 use self::model::{Outcome, State, Step};

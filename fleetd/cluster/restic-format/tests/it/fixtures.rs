@@ -8,7 +8,7 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 
-use rand::{RngCore as _, SeedableRng as _};
+use rand::{Rng as _, SeedableRng as _};
 use restic_format::{Error, Id, Repository, Result, Snapshot, Storage, Writer};
 use sha2::{Digest as _, Sha256};
 use tempfile::TempDir;

@@ -5,7 +5,7 @@
 use std::net::Ipv4Addr;
 
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use serde_json::{Value, json};
 
 /// The ports that random policies use, singly or as the bounds of ranges.

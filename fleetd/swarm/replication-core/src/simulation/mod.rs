@@ -6,7 +6,7 @@ mod world;
 
 use std::collections::BTreeSet;
 
-use rand::Rng;
+use rand::RngExt;
 use world::{MACHINES, Violation, World, id};
 
 use crate::{Phase, moves, status};

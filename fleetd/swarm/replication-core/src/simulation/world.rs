@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use super::drbd::{Blocks, Connection, Drbd, File, SIZE};
 use crate::agent::{Action, next_action};

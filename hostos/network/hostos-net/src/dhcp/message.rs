@@ -246,9 +246,10 @@ impl Message {
             self.packet.option(option::CLASSLESS_ROUTES).and_then(classless_routes).unwrap_or_default();
         if classless.is_empty() {
             let pairs = self.addresses(option::STATIC_ROUTES);
-            let fixed = pairs.chunks_exact(2).filter(|pair| !pair[0].is_unspecified()).map(|pair| {
-                LeaseRoute { destination: pair[0], prefix: class_prefix(pair[0]), gateway: pair[1] }
-            });
+            let fixed =
+                pairs.as_chunks::<2>().0.iter().filter(|pair| !pair[0].is_unspecified()).map(|pair| {
+                    LeaseRoute { destination: pair[0], prefix: class_prefix(pair[0]), gateway: pair[1] }
+                });
             return (self.addresses(option::ROUTER).first().copied(), fixed.collect());
         }
         let is_default = |route: &LeaseRoute| route.prefix == 0 && !route.gateway.is_unspecified();
@@ -262,7 +263,15 @@ impl Message {
     }
 
     fn addresses(&self, code: u8) -> Vec<Ipv4Addr> {
-        self.packet.option(code).unwrap_or_default().chunks_exact(4).filter_map(address).collect()
+        self.packet
+            .option(code)
+            .unwrap_or_default()
+            .as_chunks::<4>()
+            .0
+            .iter()
+            .copied()
+            .map(Ipv4Addr::from)
+            .collect()
     }
 
     fn seconds(&self, code: u8) -> Option<Duration> {

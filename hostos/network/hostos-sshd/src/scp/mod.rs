@@ -46,7 +46,6 @@ struct Options {
 }
 
 /// Serves the client on stdin and stdout.
-#[must_use]
 pub fn run(args: Vec<OsString>) -> ExitCode {
     let options = match Options::try_parse_from(args) {
         Ok(options) => options,

@@ -109,7 +109,6 @@ pub(crate) fn default_dir() -> PathBuf {
 }
 
 /// Runs the applet; `args[0]` is the program's name.
-#[must_use]
 pub fn journalctl(args: &[OsString]) -> ExitCode {
     let call = match parse(args.get(1..).unwrap_or_default()) {
         Ok(Some(call)) => call,

@@ -84,7 +84,6 @@ systemctl COMMAND [UNIT...]
 ";
 
 /// Runs the applet. `args[0]` is the program's name; a name such as `reboot` selects that subcommand.
-#[must_use]
 pub fn systemctl(args: &[OsString]) -> ExitCode {
     let program =
         args.first().map(|arg| arg.to_string_lossy().rsplit('/').next().unwrap_or_default().to_owned());

@@ -83,7 +83,7 @@ fn tls_config(dir: &tempfile::TempDir) -> ServerConfig {
     let (leaf, key) = test_kit::Authority::new(dir.path(), "test CA").issue("server", "", "localhost");
     let leaf = CertificateDer::from_pem_file(leaf).expect("a certificate");
     let key = PrivateKeyDer::from_pem_file(key).expect("a key");
-    ServerConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
+    ServerConfig::builder_with_provider(Arc::new(net_tls::provider()))
         .with_safe_default_protocol_versions()
         .expect("ring has them")
         .with_no_client_auth()

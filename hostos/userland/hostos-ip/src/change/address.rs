@@ -4,7 +4,7 @@ use std::net::{IpAddr, Ipv4Addr};
 
 use futures_util::TryStreamExt as _;
 use rtnetlink::Handle;
-use rtnetlink::packet_route::address::{AddressAttribute, AddressFlags, AddressMessage, CacheInfo};
+use rtnetlink::packet_route::address::{AddressAttribute, AddressCacheInfo, AddressFlags, AddressMessage};
 
 use super::{SCOPE_GLOBAL, SCOPE_HOST, SCOPES, Verb, Words, family, invalid, missing, prefix, unsupported};
 use crate::IpError;
@@ -21,17 +21,16 @@ pub(super) async fn run(
     if verb == Verb::Flush {
         return flush(only, words, handle).await;
     }
-    let (message, address) = parse(words)?;
-    if verb == Verb::Delete {
-        return handle.address().del(message).execute().await.map_err(IpError::Kernel);
-    }
-    let mut request = handle.address().add(message.header.index, address, message.header.prefix_len);
-    *request.message_mut() = message;
-    let request = if verb == Verb::Replace { request.replace() } else { request };
-    request.execute().await.map_err(IpError::Kernel)
+    let message = parse(words)?;
+    let result = match verb {
+        Verb::Delete => handle.address().del(message).execute().await,
+        Verb::Replace => handle.address().replace(message).execute().await,
+        _ => handle.address().add(message).execute().await,
+    };
+    result.map_err(IpError::Kernel)
 }
 
-fn parse(words: &mut Words<'_>) -> Result<(AddressMessage, IpAddr), IpError> {
+fn parse(words: &mut Words<'_>) -> Result<AddressMessage, IpError> {
     let mut message = AddressMessage::default();
     let mut local = None;
     let mut peer = None;
@@ -50,8 +49,8 @@ fn parse(words: &mut Words<'_>) -> Result<(AddressMessage, IpAddr), IpError> {
             "scope" => scope = Some(words.number(word, SCOPES)?),
             "valid_lft" => valid = Some(words.number(word, FOREVER)?),
             "preferred_lft" => preferred = Some(words.number(word, FOREVER)?),
-            "nodad" => flags |= AddressFlags::Nodad,
-            "noprefixroute" => flags |= AddressFlags::Noprefixroute,
+            "nodad" => flags |= AddressFlags::NoDad,
+            "noprefixroute" => flags |= AddressFlags::NoPrefixRoute,
             _ if local.is_none() => local = Some(prefix(word).ok_or_else(|| invalid("address", word))?),
             _ => return Err(unsupported(word)),
         }
@@ -75,12 +74,12 @@ fn parse(words: &mut Words<'_>) -> Result<(AddressMessage, IpAddr), IpError> {
         }));
     }
     if valid.or(preferred).is_some() {
-        let mut lifetimes = CacheInfo::default();
+        let mut lifetimes = AddressCacheInfo::default();
         lifetimes.ifa_valid = valid.unwrap_or(u32::MAX);
         lifetimes.ifa_preferred = preferred.unwrap_or(u32::MAX);
         message.attributes.push(AddressAttribute::CacheInfo(lifetimes));
     }
-    Ok((message, address))
+    Ok(message)
 }
 
 async fn flush(only: Option<Family>, words: &mut Words<'_>, handle: &Handle) -> Result<(), IpError> {
@@ -94,7 +93,7 @@ async fn flush(only: Option<Family>, words: &mut Words<'_>, handle: &Handle) -> 
             _ => return Err(unsupported(word)),
         }
     }
-    let request = handle.address().get().set_link_index_filter(index.ok_or_else(|| missing("\"dev\""))?);
+    let request = handle.address().dump().match_ifindex(index.ok_or_else(|| missing("\"dev\""))?);
     let found: Vec<AddressMessage> = request.execute().try_collect().await.map_err(IpError::Kernel)?;
     // Secondary addresses are listed last, and would go with their primary one.
     for message in found.into_iter().rev() {

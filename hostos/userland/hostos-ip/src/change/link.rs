@@ -68,7 +68,7 @@ pub(super) async fn run(verb: Verb, words: &mut Words<'_>, handle: &Handle) -> R
     } else {
         message.header.index = words.index(device.ok_or_else(|| missing("\"dev\""))?)?;
         match verb {
-            Verb::Delete => handle.link().del(message.header.index).execute().await,
+            Verb::Delete => handle.link().del_ifindex(message.header.index).execute().await,
             _ => handle.link().change(message).execute().await,
         }
     };
@@ -80,10 +80,10 @@ fn flag(word: &str, words: &mut Words<'_>) -> Result<(LinkFlags, bool), IpError>
         "up" | "down" => return Ok((LinkFlags::Up, word == "up")),
         "promisc" => LinkFlags::Promisc,
         "multicast" => LinkFlags::Multicast,
-        "allmulticast" => LinkFlags::Allmulti,
-        _ => LinkFlags::Noarp,
+        "allmulticast" => LinkFlags::AllMulti,
+        _ => LinkFlags::NoArp,
     };
-    Ok((flag, (words.number::<u8>(word, SWITCH)? != 0) != (flag == LinkFlags::Noarp)))
+    Ok((flag, (words.number::<u8>(word, SWITCH)? != 0) != (flag == LinkFlags::NoArp)))
 }
 
 fn hardware_address(word: &str) -> Option<Vec<u8>> {
@@ -124,7 +124,7 @@ fn kind(words: &mut Words<'_>) -> Result<Vec<LinkInfo>, IpError> {
         _ => peer.map(|name| {
             let mut message = LinkMessage::default();
             message.attributes.push(LinkAttribute::IfName(name.into()));
-            InfoData::Veth(InfoVeth::Peer(message))
+            InfoData::Veth(vec![InfoVeth::Peer(message)])
         }),
     };
     Ok([LinkInfo::Kind(InfoKind::from(kind))].into_iter().chain(data.map(LinkInfo::Data)).collect())

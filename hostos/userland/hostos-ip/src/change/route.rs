@@ -24,7 +24,7 @@ pub(super) async fn run(
     let message = parse(verb == Verb::Delete, only, words)?;
     let result = match verb {
         Verb::Delete => handle.route().del(message).execute().await,
-        Verb::Replace => handle.route().add(message).replace().execute().await,
+        Verb::Replace => handle.route().replace(message).execute().await,
         _ => handle.route().add(message).execute().await,
     };
     result.map_err(IpError::Kernel)
@@ -62,7 +62,7 @@ fn parse(is_delete: bool, only: Option<Family>, words: &mut Words<'_>) -> Result
             "proto" | "protocol" => {
                 protocol = Some(words.number(word, "kernel=2 boot=3 static=4 ra=9 dhcp=16")?)
             }
-            "onlink" => header.flags |= RouteFlags::Onlink,
+            "onlink" => header.flags |= RouteFlags::OnLink,
             "default" if to.is_none() => to = Some(None),
             _ if to.is_none() => to = Some(Some(prefix(word).ok_or_else(|| invalid("prefix", word))?)),
             _ => return Err(unsupported(word)),

@@ -262,7 +262,7 @@ impl Comparison {
     fn label(&self, index: usize, path: &Path) -> String {
         self.more.labels.get(index).cloned().unwrap_or_else(|| {
             let modified = path.metadata().and_then(|file| file.modified()).unwrap_or(std::time::UNIX_EPOCH);
-            let time = jiff::Zoned::try_from(modified).unwrap_or_default();
+            let time = jiff::ZonedDateTime::try_from(modified).unwrap_or_default();
             format!("{}\t{}", path.display(), time.strftime("%F %T%.9f %z"))
         })
     }

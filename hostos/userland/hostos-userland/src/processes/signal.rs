@@ -307,7 +307,7 @@ mod tests {
             }
             assert!(std::time::Instant::now() < end, "it was not found");
         }
-        pkill(args("pkill"));
+        assert_eq!(pkill(args("pkill")), ExitCode::SUCCESS);
         assert!(!child.wait().expect("it ends").success());
     }
 }

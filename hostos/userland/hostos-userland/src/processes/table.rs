@@ -111,7 +111,10 @@ pub(super) fn boot_time() -> u64 {
 
 pub(super) fn local_time(seconds: u64, format: &str) -> String {
     let moment = jiff::Timestamp::from_second(seconds.cast_signed()).unwrap_or_default();
-    moment.to_zoned(crate::zone::of(std::env::var("TZ").ok().as_deref())).strftime(format).to_string()
+    moment
+        .to_zoned_datetime(crate::zone::of(std::env::var("TZ").ok().as_deref()))
+        .strftime(format)
+        .to_string()
 }
 
 /// Resolves a user name or number to a UID.

@@ -59,7 +59,7 @@ impl Listing {
         self.width = self.width.max(owner.len() + 1 + size.len());
         let width = self.width - owner.len();
         let time = jiff::Timestamp::from_second(header.mtime()?.cast_signed()).unwrap_or_default();
-        let time = time.to_zoned(jiff::tz::TimeZone::system()).strftime("%F %H:%M");
+        let time = time.to_zoned_datetime(jiff::tz::TimeZone::system()).strftime("%F %H:%M");
         let mode = crate::permissions(header.mode()?);
         writeln!(
             self.out,

@@ -441,5 +441,5 @@ fn seconds(text: &str) -> Result<i64, jiff::Error> {
     }
     let zone = if text.contains("UTC") { jiff::tz::TimeZone::UTC } else { jiff::tz::TimeZone::system() };
     let time: jiff::civil::DateTime = text.replace("UTC", "").trim().parse()?;
-    Ok(time.to_zoned(zone)?.timestamp().as_second())
+    Ok(time.to_zoned_datetime(zone)?.timestamp().as_second())
 }

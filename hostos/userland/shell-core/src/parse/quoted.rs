@@ -130,7 +130,7 @@ impl Parser<'_> {
                 Some(byte) if b"$`\\".contains(&byte) || escapable.contains(&byte) => {
                     parts.push(Part::Quoted(vec![byte]))
                 }
-                other => [b'\\'].into_iter().chain(other).for_each(|byte| push_literal(parts, byte)),
+                other => std::iter::once(b'\\').chain(other).for_each(|byte| push_literal(parts, byte)),
             },
             Some(b'$') => self.dollar(parts, true)?,
             Some(b'`') => parts.push(self.backquoted(escapable.contains(&b'"'))?),

@@ -74,7 +74,7 @@ impl Parser<'_> {
                     self.reader.at = start + document.delimiter.len();
                     return body;
                 }
-                _ => body.extend(line.into_iter().chain([b'\n'])),
+                _ => body.extend(line.into_iter().chain(*b"\n")),
             }
         }
         let wanted = show(&document.delimiter);
@@ -89,7 +89,7 @@ impl Parser<'_> {
                 None | Some(b'\n') => return line,
                 Some(b'\\') if !is_quoted => match self.take_raw() {
                     Some(b'\n') => {}
-                    escaped => line.extend([b'\\'].into_iter().chain(escaped)),
+                    escaped => line.extend(std::iter::once(b'\\').chain(escaped)),
                 },
                 Some(byte) => line.push(byte),
             }

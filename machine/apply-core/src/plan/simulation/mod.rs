@@ -9,7 +9,7 @@ use cluster_core::quorum::is_majority;
 use machine_types::MachineName;
 use rand::rngs::StdRng;
 use rand::seq::{IndexedMutRandom as _, IndexedRandom as _};
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 
 use super::plan;
 use crate::{Change, Desired, DesiredMachine, Kind, Object, Observed, ObservedMachine, Role, State, Step};

@@ -12,7 +12,7 @@ use machine_control::context::Context;
 use machine_control::failure::Failure;
 use machine_control::joined::provider;
 use machine_control::machine::Machine;
-use machine_control::tasks::each;
+use machine_control::tasks::try_each;
 use machine_core::cluster::Cluster;
 use machine_driver::Scope;
 use machine_types::{MachineName, State as Power};
@@ -285,7 +285,7 @@ fn in_parallel<T: Sync, R: Send + Sync>(
 ) -> Result<Vec<R>, Failure> {
     let slots: Vec<_> = items.iter().map(|item| (item, OnceLock::new())).collect();
     for chunk in slots.chunks(MACHINES_AT_ONCE) {
-        each(chunk, |(item, slot)| work(item).map(|result| drop(slot.set(result))))?;
+        try_each(chunk, |(item, slot)| work(item).map(|result| drop(slot.set(result))))?;
     }
     Ok(slots.into_iter().filter_map(|(_, slot)| slot.into_inner()).collect())
 }

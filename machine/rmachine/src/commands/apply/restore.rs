@@ -59,7 +59,7 @@ pub(super) fn run(run: &Run<'_>, key: &Path) -> Result<ExitCode, Failure> {
     if let Some(backup) = &backup
         && needs_store(run, bucket)?
     {
-        restore::restore_fetched(run.context, run.cluster, backup, Answer::Yes)?;
+        restore::restore_fetched(run.context, run.cluster, backup, Answer::Yes).map(drop)?;
     }
     if !run.args.dry_run.is_set() {
         let present =

@@ -45,7 +45,7 @@ pub(super) fn perform(
         });
         if let Err(failure) = performed {
             let code = if failure.code == Failure::INTERRUPTED { failure.code } else { 1 };
-            crate::commands::manual::with_commands(failure).print();
+            crate::commands::manual::with_commands(failure).report();
             return Err(Failure::new(format!("could not {step}"))
                 .hint("the steps before it are done, and the same command continues")
                 .code(code));
@@ -70,7 +70,7 @@ fn perform_one(run: &Run<'_>, step: &Step) -> Result<(), Failure> {
         Step::SetRole { name, role } => set_role(run, name, *role),
         Step::Label { name, labels } => set_on_node(run, name, "Labels", &json!(labels)),
         Step::Set { name, keys } => {
-            set::run(context, &set_arguments(run, name, keys)?)?;
+            set::run(context, &set_arguments(run, name, keys)?).map(drop)?;
             digests::update(run, name, keys)
         }
         Step::SetAndRestart { name, keys } => {
@@ -103,7 +103,7 @@ fn create_machines(run: &Run<'_>, names: &[MachineName]) -> Result<(), Failure> 
     for name in names {
         create.from_file.options.insert(name.clone(), json!(digests::desired(run, name)).to_string());
     }
-    create::run(run.context, &create.erasing(run.args.yes && run.args.prune))?;
+    create::run(run.context, &create.erasing(run.args.yes && run.args.prune)).map(drop)?;
     // Publish the digests now, because the storage path of a CI job may not outlast this run.
     failure::warn(digests::publish(run));
     Ok(())

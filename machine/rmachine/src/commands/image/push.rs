@@ -18,7 +18,7 @@ use machine_control::context::Context;
 use machine_control::failure::Failure;
 use machine_control::machine::{all_known, known};
 use machine_control::progress::Printer;
-use machine_control::tasks::each;
+use machine_control::tasks::try_each;
 use machine_types::MachineName;
 
 use super::layers::Saved;
@@ -109,7 +109,7 @@ fn send_to_all(context: &Context, args: &Push) -> Result<Vec<Build>, Failure> {
     // A missing image is reported once, before anything is sent.
     let ids = ids(&mut args.source(), &args.images)?;
     let archives = Archives::default();
-    each(&names, |name| push(context, name, args, &ids, &archives))?;
+    try_each(&names, |name| push(context, name, args, &ids, &archives))?;
     let archives = archives.into_inner().expect("no holder of this lock panics");
     let build = |(image, line): (&String, &str)| {
         let (id, architecture) = line.split_once(' ').unwrap_or((line, ""));

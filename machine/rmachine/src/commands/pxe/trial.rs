@@ -89,7 +89,7 @@ pub(super) fn run(context: &Context, args: &Try) -> Result<ExitCode, Failure> {
         server.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)).and(booted)
     })?;
     if !was_known && is_known() {
-        forget(context, &cluster, mac)?;
+        return forget(context, &cluster, mac);
     }
     Ok(ExitCode::SUCCESS)
 }

@@ -6,7 +6,7 @@ use std::sync::{Mutex, PoisonError};
 use clap::Args;
 use machine_control::failure::Failure;
 use machine_control::machine::Machine;
-use machine_control::tasks::each;
+use machine_control::tasks::try_each;
 use replication_core::{CopySummary, Summary};
 use serde_json::{Value, json};
 use swarm_api::Timestamp;
@@ -110,7 +110,7 @@ fn state(status: &VolumeStatus) -> &'static str {
 fn sizes(volumes: &Volumes<'_>, listing: &Listing) -> Result<BTreeMap<String, u64>, Failure> {
     let context = volumes.context;
     let sizes = Mutex::new(BTreeMap::new());
-    each(&volumes.machines()?, |(name, id)| {
+    try_each(&volumes.machines()?, |(name, id)| {
         let is_here = |status: &&VolumeStatus| {
             status.condition == Condition::Available && is_same_machine(&status.volume.machine, id)
         };
