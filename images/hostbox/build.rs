@@ -13,6 +13,9 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::{env, fs, io};
 
+// Only its features are needed; see Cargo.toml.
+use indexmap as _;
+
 /// The glibc functions that `src/terminal_speed.rs` replaces, each with its replacement. They must be replaced because
 /// the `libc` crate links to symbol versions that exist only in a shared glibc.
 const REPLACED: [(&str, &str); 5] = [

@@ -10,14 +10,13 @@ use std::{
 };
 
 use bytes::Bytes;
-use openraft::raft::AppendEntriesRequest;
+use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
 use tokio::sync::oneshot;
 
 use crate::{
     Node, TypeConfig,
     entry::{decode_with_trailer, encode_with_trailer},
     types::{LogId, Vote},
-    wire::{AppendAnswer, last_entry},
 };
 
 /// A leader's vote, and the last entry that this member reported to that leader as synced. The report stays valid,
@@ -47,19 +46,19 @@ impl Node {
             return Err(io::Error::other("the member's disk is full"));
         }
         let vote = request.vote;
-        let last = last_entry(&request);
+        let last = request.entries.last().map(|entry| entry.log_id).or(request.prev_log_id);
         let answer = tokio::select! {
             // The core must get the request in either case: it renews the leader's lease, and commits entries.
             biased;
-            answer = self.inner.raft.append_entries(request) => AppendAnswer::new(answer.map_err(io::Error::other)?, last),
+            answer = self.inner.raft.append_entries(request) => answer.map_err(io::Error::other)?,
             true = self.still_follows(vote), if self.inner.acknowledged.covers(vote, last) => {
-                AppendAnswer::Success
+                AppendEntriesResponse::Success
             }
         };
-        if matches!(answer, AppendAnswer::Success) {
+        if matches!(answer, AppendEntriesResponse::Success) {
             self.inner.acknowledged.add(vote, last);
         }
-        if !matches!(answer, AppendAnswer::HigherVote(_)) {
+        if !matches!(answer, AppendEntriesResponse::HigherVote(_)) {
             self.heard_leader(vote.leader_id.term);
             self.inner.space.leader_reported(trailer);
         }

@@ -9,12 +9,16 @@
 //! disks. The caller supplies the [`Transport`] and the disk, so simulations can replace both.
 //!
 //! # Which openraft, and issue 2116
-//! openraft is pinned, because some of its types are stored and sent as they are. Before you change the version, compare
-//! their layouts, and keep any that changed in `wire`. In openraft#2116, the core panics when a purge passes the start of a
-//! queued apply. The panic requires an automatic purge close to the applied index, so automatic purges are off here.
-//! `flush` purges explicitly, and normally keeps [`KEPT_ENTRIES`] entries before the durable index. On a full disk it
-//! purges up to the durable index, which is safe because no queued apply starts before that index. A node that stops
-//! for any reason ends the process (see [`Node::stopped`]).
+//! openraft is pinned to 0.10.0-alpha.37. Version 0.9.25 awaits each append's sync before it replicates, and lacks
+//! pre-vote, leadership transfer and lease reads. Version 0.10.2 cannot keep the associated types of the released
+//! [`TypeConfig`]. It also changes the layouts of a vote request and of the answer to an append, which members of
+//! different releases exchange, and its server metrics change with every heartbeat, which `timers` does not expect.
+//!
+//! In openraft#2116, the core panics when a purge passes the start of a queued apply. The panic requires an automatic
+//! purge close to the applied index, so automatic purges are off here. `flush` purges explicitly, and normally keeps
+//! [`KEPT_ENTRIES`] entries before the durable index. On a full disk it purges up to the durable index, which is safe
+//! because no queued apply starts before that index. A node that stops for any reason ends the process (see
+//! [`Node::stopped`]).
 
 mod alone;
 mod batch;
@@ -42,7 +46,6 @@ pub mod timing;
 mod transfers;
 mod tuning;
 mod types;
-mod wire;
 
 pub use flush::KEPT_ENTRIES;
 pub use log::{LogStore, Mode};

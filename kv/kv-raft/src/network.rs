@@ -15,8 +15,8 @@ use openraft::{
     errors::{RPCError, ReplicationClosed, StreamingError, Unreachable},
     network::RPCOption,
     raft::{
-        AppendEntriesRequest, AppendResult, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse,
-        VoteRequest, VoteResponse,
+        AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest,
+        TransferLeaderResponse, VoteRequest, VoteResponse,
     },
 };
 use serde::{Serialize, de::DeserializeOwned};
@@ -28,7 +28,6 @@ use crate::{
     space::Space,
     transfers::Transfers,
     types::{Snapshot, Vote},
-    wire::{AppendAnswer, VoteCall},
 };
 
 /// The number of payload bytes that extend a call's timeout by one millisecond, so that large entries arrive in time.
@@ -127,14 +126,13 @@ impl RaftNetworkV2<TypeConfig> for Link {
         &mut self,
         rpc: AppendEntriesRequest<TypeConfig>,
         option: RPCOption,
-    ) -> Result<AppendResult<TypeConfig>, RPCError<TypeConfig>> {
-        // `hard_ttl` is about one election timeout. A heartbeat times out just before it, so that its
-        // failure is counted in the same round. Requests with entries get more time, because they wait for the
+    ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
+        // `hard_ttl` is about one election timeout. The Raft core enforces it for heartbeats, so a heartbeat must time
+        // out here first for its failure to be counted. Requests with entries get more time, because they wait for the
         // follower's disk.
         let timeout =
             if rpc.entries.is_empty() { option.hard_ttl() * 19 / 20 } else { option.hard_ttl() * 2 };
-        let answer: AppendAnswer = self.call(Kind::Append, &rpc, timeout).await?;
-        answer.into_result(&rpc).map_err(|error| RPCError::Unreachable(Unreachable::new(&error)))
+        self.call(Kind::Append, &rpc, timeout).await
     }
 
     async fn vote(
@@ -142,7 +140,7 @@ impl RaftNetworkV2<TypeConfig> for Link {
         rpc: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
-        self.call(Kind::Vote, &VoteCall::new(&rpc), option.hard_ttl()).await
+        self.call(Kind::Vote, &rpc, option.hard_ttl()).await
     }
 
     async fn pre_vote(
@@ -150,7 +148,7 @@ impl RaftNetworkV2<TypeConfig> for Link {
         rpc: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
-        self.call(Kind::PreVote, &VoteCall::new(&rpc), option.hard_ttl()).await
+        self.call(Kind::PreVote, &rpc, option.hard_ttl()).await
     }
 
     async fn full_snapshot(

@@ -22,7 +22,6 @@ use openraft::{
     Config, Raft, SnapshotPolicy,
     async_runtime::watch::WatchReceiver,
     errors::{Fatal, InitializeError},
-    raft::VoteRequest,
 };
 use serde::Serialize;
 use tokio::{
@@ -47,7 +46,6 @@ use crate::{
     timing::Timing,
     transfers::Transfers,
     types::{Meta, Snapshot, Vote},
-    wire::VoteCall,
 };
 
 /// How long serializable reads wait for a leader after a start, in election timeouts.
@@ -545,26 +543,13 @@ impl Node {
         let raft = &self.inner.raft;
         match kind {
             Kind::Append => self.append(&payload).await.map_err(|error| error.to_string()),
-            Kind::Vote => reply(raft.vote(self.vote_request(&payload).await?).await),
-            Kind::PreVote => reply(raft.pre_vote(self.vote_request(&payload).await?).await),
+            Kind::Vote => reply(raft.vote(decode_call(&payload)?).await),
+            Kind::PreVote => reply(raft.pre_vote(decode_call(&payload)?).await),
             Kind::Transfer => reply(raft.handle_transfer_leader(decode_call(&payload)?).await),
             Kind::ReadIndex => read::answer(self).await,
             Kind::Propose => batch::answer(self, payload).await,
             Kind::KeepAlive | Kind::TimeToLive | Kind::Membership => Err("not a call of the log".to_owned()),
         }
-    }
-
-    /// Decodes a request for a vote. A transfer counts as one from the leader that this member follows, because the
-    /// call does not name the leader.
-    async fn vote_request(&self, payload: &[u8]) -> Result<VoteRequest<TypeConfig>, String> {
-        let call: VoteCall = decode_call(payload)?;
-        let leader = if call.is_transfer {
-            let vote = self.inner.raft.with_raft_state(|state| *state.vote_ref()).await;
-            Some(vote.map_err(|fatal| fatal.to_string())?)
-        } else {
-            None
-        };
-        Ok(call.into_request(leader))
     }
 
     /// Starts receiving a snapshot.
@@ -642,10 +627,9 @@ fn config(options: &Options) -> Result<Config, openraft::ConfigError> {
     let millis = |duration: Duration| duration.as_millis() as u64;
     Config {
         cluster_name: "kv".to_owned(),
-        // With `timers` in place of openraft's, these are the timeouts of a heartbeat and of a vote request, and the
+        // With `timers` in place of the tick, these are the timeouts of a heartbeat and of a vote request, and the
         // leader's lease. Each must be shorter than the next.
         enable_tick: false,
-        enable_elect: false,
         heartbeat_interval: millis(options.election).saturating_sub(2).max(millis(options.heartbeat)),
         election_timeout_min: millis(options.election).saturating_sub(1),
         election_timeout_max: millis(options.election),

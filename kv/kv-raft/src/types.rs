@@ -21,9 +21,7 @@ impl openraft::RaftTypeConfig for TypeConfig {
     type Term = u64;
     type LeaderId = openraft::impls::leader_id_adv::LeaderId<u64, u64>;
     type Vote = openraft::impls::Vote<Self::LeaderId>;
-    type Membership = openraft::Membership<u64, Peer>;
-    type MembershipEdit = openraft::impls::ChangeMembers<u64, Peer>;
-    type Payload = openraft::EntryPayload<Proposal, Self::Membership>;
+    type Payload = openraft::EntryPayload<Proposal, u64, Peer>;
     type Entry = openraft::Entry<<Self::LeaderId as openraft::vote::RaftLeaderId>::Committed, Self::Payload>;
     type Responder<T>
         = Callback<T>

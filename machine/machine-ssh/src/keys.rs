@@ -1,7 +1,7 @@
 //! Ed25519 keys in OpenSSH's formats.
 
-use rand::TryRng;
-use rand::rngs::SysRng;
+use rand::TryRngCore;
+use rand::rngs::OsRng;
 use russh::keys::ssh_key::private::{Ed25519Keypair, KeypairData};
 use russh::keys::ssh_key::{LineEnding, PrivateKey, PublicKey};
 
@@ -18,7 +18,7 @@ pub struct KeyPair {
 pub enum KeyError {
     /// The kernel gave no random bytes.
     #[error("no random bytes for a key")]
-    Random(#[source] rand::rngs::SysError),
+    Random(#[source] rand::rand_core::OsError),
     /// The key cannot be encoded or parsed.
     #[error("the ssh key is unreadable")]
     Format(#[source] russh::keys::ssh_key::Error),
@@ -31,7 +31,7 @@ impl KeyPair {
     /// Generates a new key pair.
     pub fn generate(comment: &str) -> Result<Self, KeyError> {
         let mut seed = [0; 32];
-        SysRng.try_fill_bytes(&mut seed).map_err(KeyError::Random)?;
+        OsRng.try_fill_bytes(&mut seed).map_err(KeyError::Random)?;
         let data = KeypairData::from(Ed25519Keypair::from_seed(&seed));
         let key = PrivateKey::new(data, comment).map_err(KeyError::Format)?;
         Ok(Self {

@@ -53,7 +53,7 @@ impl Routes {
     }
 }
 
-fn is_usable(address: &str) -> bool {
+pub(super) fn is_usable(address: &str) -> bool {
     let (scheme, rest) = address.trim().split_once("://").unwrap_or(("http", address));
     // `user:12#34@host` would parse, as port 12 of the host `user`.
     let is_cut = rest.rsplit_once('@').is_some_and(|(login, _)| login.contains(['#', '/', '?']));

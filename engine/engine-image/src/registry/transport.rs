@@ -53,9 +53,10 @@ fn proxies(proxies: &Proxies, host: &str) -> Vec<reqwest::Proxy> {
     let direct = bypassed(&proxies.except, host);
     // As in Go, a SOCKS proxy resolves the names.
     let url = |address: &str| address.replacen("socks5://", "socks5h://", 1);
-    [reqwest::Proxy::http(url(&proxies.http)), reqwest::Proxy::https(url(&proxies.https))]
+    [(&proxies.http, reqwest::Proxy::http as fn(String) -> _), (&proxies.https, reqwest::Proxy::https)]
         .into_iter()
-        .flatten()
+        .filter(|(address, _)| super::proxy::is_usable(address))
+        .flat_map(|(address, for_scheme)| for_scheme(url(address)))
         .map(|proxy| proxy.no_proxy(reqwest::NoProxy::from_string(&direct)))
         .collect()
 }

@@ -88,11 +88,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_default_algorithms_are_those_of_russh() {
+    fn russh_has_every_default_algorithm() {
         let dir = tempfile::tempdir().expect("a directory");
         let key = crate::host_key::load_or_make(&dir.path().join("key")).expect("a key");
-        let ours = transport(key, &Settings::default()).preferred;
-        let theirs = Preferred::default();
-        assert_eq!((ours.kex, ours.cipher, ours.mac), (theirs.kex, theirs.cipher, theirs.mac));
+        let settings = Settings::default();
+        let offered = transport(key, &settings).preferred;
+        let ciphers: Vec<&str> = offered.cipher.iter().map(AsRef::as_ref).collect();
+        assert_eq!(ciphers, settings.algorithms("Ciphers"));
+        let macs: Vec<&str> = offered.mac.iter().map(AsRef::as_ref).collect();
+        assert_eq!(macs, settings.algorithms("MACs"));
+        let exchanges: Vec<&str> = offered.kex.iter().map(AsRef::as_ref).collect();
+        assert!(exchanges.starts_with(&settings.algorithms("KexAlgorithms")), "{exchanges:?}");
+        assert!(exchanges.contains(&"kex-strict-s-v00@openssh.com"), "{exchanges:?}");
     }
 }

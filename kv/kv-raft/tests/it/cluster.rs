@@ -19,10 +19,7 @@ use kv_wal::{
     Wal,
     sim::{Faults, SimDisk, Unsynced},
 };
-use openraft::{
-    alias::{LogIdOf, VoteOf},
-    raft::VoteResponse,
-};
+use openraft::raft::{VoteRequest, VoteResponse};
 use tokio::task::AbortHandle;
 
 use crate::history::Writes;
@@ -78,19 +75,16 @@ impl Votes {
     }
 
     fn overheard(&mut self, voter: u64, request: &[u8], answer: &[u8]) {
-        let request: Result<VoteCall, _> = postcard::from_bytes(request);
+        let request: Result<VoteRequest<TypeConfig>, _> = postcard::from_bytes(request);
         let answer: Result<VoteResponse<TypeConfig>, _> = postcard::from_bytes(answer);
-        if let (Ok((vote, ..)), Ok(answer)) = (request, answer)
+        if let (Ok(request), Ok(answer)) = (request, answer)
             && answer.vote_granted
         {
-            let leader = vote.leader_id;
+            let leader = request.vote.leader_id;
             self.saw(voter, leader.term, leader.node_id);
         }
     }
 }
-
-/// A request for a vote as members send it: the vote, the candidate's last entry, and whether it is a transfer.
-pub(crate) type VoteCall = (VoteOf<TypeConfig>, Option<LogIdOf<TypeConfig>>, bool);
 
 #[derive(Clone)]
 struct Wire {

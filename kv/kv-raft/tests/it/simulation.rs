@@ -15,11 +15,11 @@ use kv_api::{
 use kv_core::View;
 use kv_raft::{Kind, Node, Options, TypeConfig};
 use kv_wal::sim::Faults;
-use openraft::raft::VoteResponse;
+use openraft::raft::{VoteRequest, VoteResponse};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::{
-    cluster::{Cluster, Rng, VoteCall, Votes, written},
+    cluster::{Cluster, Rng, Votes, written},
     history::{Observation, Record, check},
 };
 
@@ -357,9 +357,10 @@ type Vote = openraft::alias::VoteOf<TypeConfig>;
 async fn gives_vote(cluster: &Cluster, member: u64, term: u64, candidate: u64) -> bool {
     let node = cluster.nodes().into_iter().find(|node| node.id() == member).expect("up");
     let send_request = async |term: u64, last_log_id| {
+        let mut request = VoteRequest::<TypeConfig>::new(Vote::new(term, candidate), last_log_id);
         // Pretend that the leader is handing over to the candidate, so that the leader's lease does not stop the member
         // from voting.
-        let request: VoteCall = (Vote::new(term, candidate), last_log_id, true);
+        request.leadership_transfer = true;
         let payload = postcard::to_vec(&request).expect("encodes");
         let answer = node.answer(Kind::Vote, payload.into()).await.expect("answers");
         postcard::from_bytes::<VoteResponse<TypeConfig>>(&answer).expect("decodes")
