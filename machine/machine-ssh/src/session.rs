@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use russh::Channel;
 use russh::client::{self, ChannelOpenHandle, Handle, Handler, Msg};
+use russh::kex;
 use russh::keys::PublicKeyOrCertificate;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
@@ -148,6 +149,13 @@ impl Session {
         let verifier =
             Client { pinned: target.host_key.clone(), seen: Arc::clone(&seen), routes: Arc::clone(&routes) };
         let mut config = client::Config::default();
+        // russh leaves these groups out by default, but a hardened server may offer no others.
+        config.preferred.kex.to_mut().extend([
+            kex::DH_G16_SHA512,
+            kex::DH_G18_SHA512,
+            kex::DH_G17_SHA512,
+            kex::DH_G15_SHA512,
+        ]);
         config.keepalive_interval = Some(Duration::from_secs(15));
         config.nodelay = true;
         let mut handle = client::connect_stream(Arc::new(config), stream, verifier).await.map_err(

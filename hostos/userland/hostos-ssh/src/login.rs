@@ -9,7 +9,7 @@ use anyhow::{Context as _, Result, ensure};
 use russh::client::{self, ChannelOpenHandle, Handle, Msg};
 use russh::keys::agent::{AgentIdentity, client::AgentClient};
 use russh::keys::{self, HashAlg, PrivateKey, PrivateKeyWithHashAlg, PublicKey, PublicKeyOrCertificate};
-use russh::{Channel, compression};
+use russh::{Channel, compression, kex};
 use tokio::sync::mpsc;
 
 use crate::forward::Incoming;
@@ -59,6 +59,13 @@ pub(crate) async fn connect(
     let port = settings.number("port")?.unwrap_or(22);
     let known = KnownHost::read(settings, port)?;
     let mut config = client::Config::default();
+    // russh leaves these groups out by default, but a hardened server may offer no others.
+    config.preferred.kex.to_mut().extend([
+        kex::DH_G16_SHA512,
+        kex::DH_G18_SHA512,
+        kex::DH_G17_SHA512,
+        kex::DH_G15_SHA512,
+    ]);
     config.keepalive_interval = settings.seconds("serveraliveinterval")?;
     config.keepalive_max = settings.number("serveralivecountmax")?.unwrap_or(3).into();
     // A server with several keys must present one of a kind that is on file.

@@ -54,11 +54,14 @@ impl Handler for Server {
 }
 
 async fn serve(public: PublicKey) -> SocketAddr {
+    serve_with(public, russh::server::Config::default()).await
+}
+
+async fn serve_with(public: PublicKey, mut config: russh::server::Config) -> SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let address = listener.local_addr().expect("an address");
     let host_key =
         PrivateKey::new(KeypairData::from(Ed25519Keypair::from_seed(&[7; 32])), "").expect("a key");
-    let mut config = russh::server::Config::default();
     config.keys = vec![host_key];
     config.auth_rejection_time = Duration::ZERO;
     let config = Arc::new(config);
@@ -108,6 +111,25 @@ fn key(dir: &Path, name: &str, words: &[&str], passphrase: &str) -> PathBuf {
     let path = dir.join(name);
     run_checked(Command::new("ssh-keygen").args(["-q", "-N", passphrase, "-f"]).arg(&path).args(words));
     path
+}
+
+#[tokio::test]
+async fn a_server_with_only_a_large_diffie_hellman_group_is_reached() {
+    use russh::kex;
+
+    let private_key = crate::KeyPair::generate("").expect("a key").private;
+    let public = PrivateKey::from_openssh(&private_key).expect("a key").public_key().clone();
+    let mut config = russh::server::Config::default();
+    config.preferred.kex = vec![
+        kex::DH_G16_SHA512,
+        kex::EXTENSION_SUPPORT_AS_SERVER,
+        kex::EXTENSION_OPENSSH_STRICT_KEX_AS_SERVER,
+    ]
+    .into();
+    let address = serve_with(public, config).await;
+    let limit = Duration::from_secs(60);
+    let target = Target { address, user: "core".into(), private_key, host_key: None, limit };
+    Session::connect_with(&target, None).await.expect("it logs in");
 }
 
 #[tokio::test]

@@ -13,7 +13,7 @@ use russh::client::{self, Handle, Msg};
 use russh::keys::agent::AgentIdentity;
 use russh::keys::agent::client::AgentClient;
 use russh::keys::{Algorithm, HashAlg, PublicKey, PublicKeyOrCertificate, known_hosts};
-use russh::{Channel, ChannelMsg};
+use russh::{Channel, ChannelMsg, kex};
 
 use super::{Transport, tcp};
 use crate::remote::{self, Remote};
@@ -55,6 +55,13 @@ fn handshake(session: &Session<'_>, host: &str, port: u16) -> io::Result<Handle<
         .map_err(|error| io::Error::other(format!("could not read {KNOWN_HOSTS}: {error}")))?;
     let known: Vec<PublicKey> = known.into_iter().map(|(_, key)| key).collect();
     let mut config = client::Config::default();
+    // russh leaves these groups out by default, but a hardened server may offer no others.
+    config.preferred.kex.to_mut().extend([
+        kex::DH_G16_SHA512,
+        kex::DH_G18_SHA512,
+        kex::DH_G17_SHA512,
+        kex::DH_G15_SHA512,
+    ]);
     // Prefer the key types in `known_hosts`, which may list only one of the server's keys.
     let is_listed =
         |kind: &Algorithm| known.iter().any(|key| discriminant(&key.algorithm()) == discriminant(kind));
