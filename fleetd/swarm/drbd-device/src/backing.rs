@@ -98,13 +98,17 @@ pub(crate) fn unbind(file: &Path) -> io::Result<()> {
     devices_of(file)?.iter().try_for_each(|device| loopdev::detach(device))
 }
 
+/// Returns the loop devices that stay bound to a file. A device that was released while another process had it open,
+/// as init has when it examines the device, keeps its file until that process closes it. Its number may then go to
+/// another file at any moment.
 fn devices_of(file: &Path) -> io::Result<Vec<PathBuf>> {
     let Ok(file) = file.canonicalize() else { return Ok(Vec::new()) };
     let mut devices = Vec::new();
     for entry in fs::read_dir("/sys/block")? {
         let entry = entry?;
-        let backing = fs::read_to_string(entry.path().join("loop/backing_file"));
-        if backing.is_ok_and(|backing| Path::new(backing.trim_end()) == file) {
+        let attribute = |name| fs::read_to_string(entry.path().join("loop").join(name)).unwrap_or_default();
+        if attribute("autoclear").trim_end() == "0" && Path::new(attribute("backing_file").trim_end()) == file
+        {
             devices.push(Path::new("/dev").join(entry.file_name()));
         }
     }

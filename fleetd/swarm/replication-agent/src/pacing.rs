@@ -14,13 +14,22 @@ const COSTLY: Backoff = Backoff::from_millis(2000, 60_000);
 const LINKS: Backoff = Backoff::from_millis(2000, 300_000);
 /// A link that has lasted this long was not part of a series.
 const STABLE: Duration = Duration::from_mins(2);
+/// How often an action must fail in a row before the failure counts as lasting.
+const ATTEMPTS: u32 = 3;
 
 pub(crate) struct Pacing {
-    /// The action that has failed last, the time of its next attempt, and the pauses after that.
-    failure: Option<(Action, Instant, Backoff)>,
+    failure: Option<Failure>,
     connected_at: Option<Instant>,
     links: Backoff,
     next_link: Option<Instant>,
+}
+
+/// The action that has failed last.
+struct Failure {
+    action: Action,
+    count: u32,
+    retry_at: Instant,
+    pauses: Backoff,
 }
 
 impl Pacing {
@@ -30,7 +39,7 @@ impl Pacing {
 
     /// Returns how long an action must wait, if it must.
     pub(crate) fn delay(&self, action: Action, now: Instant) -> Option<Duration> {
-        let retry = self.failure.as_ref().filter(|(failed, ..)| *failed == action).map(|(_, time, _)| *time);
+        let retry = self.failure.as_ref().filter(|it| it.action == action).map(|it| it.retry_at);
         let link = if action == Action::Connect { self.next_link } else { None };
         retry.max(link).filter(|time| *time > now).map(|time| time - now)
     }
@@ -41,9 +50,15 @@ impl Pacing {
             Action::GrowDevice { .. } | Action::GrowFilesystem { .. } => COSTLY,
             _ => URGENT,
         };
-        let earlier = self.failure.take().filter(|(failed, ..)| *failed == action);
-        let mut pauses = earlier.map_or(first, |(.., pauses)| pauses);
-        self.failure = Some((action, now + pauses.pause(), pauses));
+        let earlier = self.failure.take().filter(|it| it.action == action);
+        let count = earlier.as_ref().map_or(1, |it| it.count.saturating_add(1));
+        let mut pauses = earlier.map_or(first, |it| it.pauses);
+        self.failure = Some(Failure { action, count, retry_at: now + pauses.pause(), pauses });
+    }
+
+    /// Whether the last action has failed too often to be put down to a passing cause.
+    pub(crate) fn keeps_failing(&self) -> bool {
+        self.failure.as_ref().is_some_and(|it| it.count >= ATTEMPTS)
     }
 
     pub(crate) fn note_success(&mut self, action: Action, now: Instant) {
@@ -53,7 +68,7 @@ impl Pacing {
         }
     }
 
-    /// Notes that a link has broken while this machine's writes depended on it.
+    /// Notes that a link has broken while this machine's writes depended on it, or that the kernel has given it up.
     pub(crate) fn note_broken_link(&mut self, now: Instant) {
         let Some(connected_at) = self.connected_at.take() else { return };
         if now - connected_at >= STABLE {
@@ -91,7 +106,10 @@ mod tests {
     fn a_failure_delays_only_the_same_action() {
         let mut pacing = Pacing::new();
         let now = Instant::now();
-        (0..9).for_each(|_| pacing.note_failure(Action::Reserve { size: 2 }, now));
+        for count in 1..=9 {
+            pacing.note_failure(Action::Reserve { size: 2 }, now);
+            assert_eq!(pacing.keeps_failing(), count >= 3);
+        }
         assert!(pacing.delay(Action::Reserve { size: 2 }, now) >= Some(Duration::from_secs(30)));
         assert_eq!(pacing.delay(Action::Reserve { size: 1 }, now), None);
         assert_eq!(pacing.delay(Action::Cut, now), None);

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use drbd_device::{Error, Events, Resource, backing, failed_to, filesystem};
-use engine_net::dual_stack::storage_link::DEVICE;
+use engine_net::dual_stack::storage_link::{DEVICE, PORT};
 use error_causes::with_causes;
 use replication_core::agent::{Action, next_action};
 use replication_core::{Disk, Endpoint, Link, Record, Report};
@@ -25,6 +25,8 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 /// How long writes stand still before the volume's tasks get no more connections. A primary that has only lost its
 /// secondary normally continues sooner.
 const STALL: Duration = Duration::from_secs(3);
+/// How long a link tries to connect before the report says that it cannot.
+const UNANSWERED: Duration = Duration::from_secs(30);
 /// How often the device's size is read while the peer agrees to a new one, and the pause between two readings.
 const SIZE_CHECKS: (usize, Duration) = (20, Duration::from_millis(100));
 
@@ -42,6 +44,7 @@ struct Volume {
     error: String,
     pacing: Pacing,
     suspended_since: Option<Instant>,
+    connecting_since: Option<Instant>,
     /// The growth of the filesystem to a size. It runs beside the other actions, which a suspension would hold up.
     growth: JoinSet<(u64, Result<(), Error>)>,
     /// Whether the local volume that the record names as its source is known to be set aside.
@@ -74,6 +77,7 @@ pub(crate) async fn follow(agent: Arc<Agent>, record: Record) -> End {
         error: String::new(),
         pacing: Pacing::new(),
         suspended_since: None,
+        connecting_since: None,
         growth: JoinSet::new(),
         is_source_gone: false,
     };
@@ -179,13 +183,26 @@ impl Volume {
         };
         let Some(action) = next_action(&self.record, &self.agent.machine, &own) else {
             let is_syncing = own.device.is_primary && matches!(own.device.link, Link::Syncing(_));
+            let is_unanswered = self.connecting_since.is_some_and(|since| since.elapsed() >= UNANSWERED);
+            if is_unanswered {
+                own.error =
+                    format!("the other machine does not answer; {PORT}/udp must be open between the two");
+            }
             self.error.clear();
             self.report(own);
-            return if is_syncing { Next::Pause(PROGRESS_INTERVAL) } else { Next::Nothing };
+            let looks_again = is_syncing || self.connecting_since.is_some() && !is_unanswered;
+            return if looks_again { Next::Pause(PROGRESS_INTERVAL) } else { Next::Nothing };
         };
         if let Some(delay) = self.pacing.delay(action, Instant::now()) {
-            own.error.clone_from(&self.error);
-            self.report(own);
+            // To the leader, a copy that is not attached has failed, and is rebuilt elsewhere.
+            if !own.attachment.is_empty() || self.pacing.keeps_failing() {
+                own.error.clone_from(&self.error);
+                if action == Action::Connect && own.error.is_empty() {
+                    own.error =
+                        "the link to the other machine keeps breaking; `dmesg` there says why".to_owned();
+                }
+                self.report(own);
+            }
             return Next::Pause(delay);
         }
         match action {
@@ -199,7 +216,8 @@ impl Volume {
                 Next::Nothing
             }
             _ => {
-                if action == Action::Cut && own.device.is_suspended {
+                let was_refused = own.device.link == Link::StandAlone && own.joined == self.record.link;
+                if action == Action::Cut && (own.device.is_suspended || was_refused) {
                     self.pacing.note_broken_link(Instant::now());
                 }
                 let outcome = self.perform(action, &own).await;
@@ -297,6 +315,8 @@ impl Volume {
         }
         let since = self.suspended_since.unwrap_or_else(Instant::now);
         self.suspended_since = own.device.is_suspended.then_some(since);
+        let since = self.connecting_since.unwrap_or_else(Instant::now);
+        self.connecting_since = (own.device.link == Link::Connecting).then_some(since);
         let is_open = own.device.is_primary && self.record.primary.machine == self.agent.machine;
         files::set_link(&self.record.name, &self.resource.device(), is_open && !self.record.is_removed)
             .map_err(failed_to("link the volume's name to its device"))?;

@@ -30,7 +30,7 @@ pub struct Report {
     /// The size to which this attachment has grown the filesystem, or 0.
     pub filesystem: u64,
     pub endpoint: Option<Endpoint>,
-    /// Why the machine's last action failed.
+    /// Why the machine's last action failed, or why its link does not come up.
     pub error: String,
 }
 

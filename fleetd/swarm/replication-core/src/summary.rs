@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 
 use crate::leader::View;
-use crate::{Member, Phase, growth, requests, status};
+use crate::{Member, Phase, Report, growth, requests, status};
 
 /// What users see of a replicated volume.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -47,6 +47,8 @@ pub struct CopySummary {
     pub is_indispensable: bool,
     /// What is lost if an operator chooses this copy. It is empty unless the copy can be chosen now.
     pub cost_of_choice: String,
+    /// What keeps the copy's machine from its next step, or nothing.
+    pub error: String,
 }
 
 impl Summary {
@@ -66,6 +68,7 @@ impl Summary {
             cost_of_choice: requests::choose_copy(view, &member.machine)
                 .map(|(_, cost)| cost)
                 .unwrap_or_default(),
+            error: Report::of(view.reports, member).map(|it| it.error.clone()).unwrap_or_default(),
         };
         Self {
             id: record.volume.id.clone(),

@@ -48,9 +48,11 @@ impl Listing {
 fn lack_of_copy(volume: &Summary, cluster: &str) -> Option<Problem> {
     let flag = if cluster.is_empty() { String::new() } else { format!(" --cluster {cluster}") };
     let choice = volume.copies.iter().find(|copy| !copy.cost_of_choice.is_empty());
+    let hindered = volume.copies.iter().find(|copy| !copy.error.is_empty());
+    let cause = hindered.map(|copy| format!("; on {}, {}", copy.hostname, copy.error)).unwrap_or_default();
     let reason = match volume.wait.as_str() {
         "" if volume.is_redundant => return None,
-        "" => format!("it has only one current copy: {}", volume.describe_copies()),
+        "" => format!("it has only one current copy: {}{cause}", volume.describe_copies()),
         wait => format!("it {wait}"),
     };
     let remedy = match choice {

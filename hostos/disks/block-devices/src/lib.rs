@@ -56,7 +56,13 @@ fn block_devices() -> Vec<PathBuf> {
     let Ok(entries) = fs::read_dir("/sys/class/block") else { return Vec::new() };
     let mut names: Vec<_> = entries.filter_map(Result::ok).map(|entry| entry.file_name()).collect();
     names.sort();
-    names.into_iter().map(|name| Path::new("/dev").join(name)).collect()
+    names.into_iter().map(|name| Path::new("/dev").join(name)).filter(|it| may_be_examined(it)).collect()
+}
+
+/// DRBD's devices are left alone, as udev does. A read blocks for as long as such a device is suspended, and an open
+/// device cannot be demoted.
+fn may_be_examined(device: &Path) -> bool {
+    !device.to_string_lossy().starts_with("/dev/drbd")
 }
 
 fn answers_to(device: &Path, by: &str, wanted: &str) -> bool {

@@ -14,6 +14,9 @@ use crate::{disk_of, partition, property, sys};
 /// table while a partition is open.
 #[must_use]
 pub fn links_of(device: &Path) -> Vec<String> {
+    if !crate::may_be_examined(device) {
+        return Vec::new();
+    }
     let number = |name: &str| text(&sys(device).join(name)).parse::<u64>().unwrap_or(0);
     let start = number("start") * 512;
     let size = number("size") * 512;

@@ -117,3 +117,27 @@ fn a_volume_with_labels_of_its_own_is_backed_up_and_restored() -> Result<()> {
     ensure!(shop.in_task("cat /data/note")? == "first\nsecond\n");
     Ok(())
 }
+
+/// A released loop device stays for as long as any process has it open, as init has while it examines the device.
+#[test]
+fn many_volumes_are_created_at_once_without_a_failed_step() -> Result<()> {
+    const EXAMINE: &str = "while :; do for it in /dev/loop[0-9]*; do sleep 1 <$it & done; wait; done";
+    let shop = Shop::with_mount(&mount("data", "32M"))?;
+    let holders = shop.mirrored()?;
+    for machine in &holders {
+        shop.cluster.here.as_root(machine, &format!("({EXAMINE}) </dev/null >/dev/null 2>&1 &"))?;
+    }
+    let names = Vec::from_iter((1..=6).map(|number| format!("more{number}")));
+    let mounts = Vec::from_iter(names.iter().map(|name| mount(name, "32M")));
+    shop.update(&Vec::from_iter(mounts.iter().map(String::as_str)))?;
+    for name in &names {
+        ensure!(shop.mirrored_volume(name)? == holders, "{name} is on other machines");
+    }
+    for machine in MACHINES {
+        let log = shop.cluster.here.as_root(machine, "journalctl -b -u fleet")?;
+        let failures =
+            Vec::from_iter(log.lines().filter(|line| line.contains("could not change a replicated")));
+        ensure!(failures.is_empty(), "{machine}: {failures:#?}");
+    }
+    Ok(())
+}

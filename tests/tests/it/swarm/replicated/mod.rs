@@ -94,8 +94,10 @@ impl Shop {
         let here = &self.cluster.here;
         let client = ["run", "-d", "--name=client", "--network=host", "localhost:1/app", "sh", "-c", CLIENT];
         here.docker(self.witness, &client)?;
-        ensure!(here.as_root(self.witness, "test ! -e /proc/drbd").is_ok(), "the witness loaded DRBD");
-        Ok(())
+        here.as_root(self.witness, "test ! -e /proc/drbd")
+            .context("a machine without a copy has loaded DRBD")
+            .inspect_err(|_| self.show_logs())
+            .map(drop)
     }
 
     fn refuses(&self, line: &str, reason: &str) -> Result<()> {

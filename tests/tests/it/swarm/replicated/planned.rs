@@ -14,6 +14,10 @@ const PRE_REBOOT: &str = r#"curl -sS --unix-socket /run/fleet.sock -H fleet-lock
 fn planned_work_is_a_handover_and_no_command_harms_the_volume() -> Result<()> {
     let shop = Shop::open()?;
     let here = &shop.cluster.here;
+    let status_says = |text: &str| {
+        let status = here.try_rmachine(&["status", "--cluster", "demo"]);
+        status.is_ok_and(|it| (it.stdout + &it.stderr).contains(text))
+    };
     let [first, second] = shop.mirrored()?;
     shop.serves("the start")?;
     for (line, reason) in [
@@ -40,11 +44,19 @@ fn planned_work_is_a_handover_and_no_command_harms_the_volume() -> Result<()> {
     here.rmachine(&["restart", &first])?;
     shop.serves("a restart of the primary")?;
 
+    let [_, secondary] = shop.mirrored()?;
+    here.as_root(&secondary, "ip link set volumes-wg down")?;
+    eventually("status says that the link breaks", TIMEOUT, || status_says("keeps breaking"))?;
+    here.as_root(&secondary, "systemctl restart fleet")?;
+
     // All machines stay in contact with the store, so only the volume stands in the way of a restart.
     let [current, stale] = shop.mirrored()?;
     let kept = shop.acknowledged()?;
-    here.as_root(&stale, "ip link set volumes-wg down")?;
+    let filter =
+        |rules| here.as_root(&stale, &format!("printf '*filter\\n{rules}\\nCOMMIT\\n' | iptables-restore"));
+    filter("-A INPUT -p udp --dport 4793 -j DROP")?;
     shop.serves("a cut link between the copies")?;
+    eventually("status names the port of the link", TIMEOUT, || status_says("4793/udp must be open"))?;
     let answer = here.as_root(&current, PRE_REBOOT)?;
     ensure!(answer.contains("only current copy of the volume data"), "{answer}");
     shop.refuses(&format!("rm -y {current}"), "--destroy-volume data")?;
@@ -54,10 +66,9 @@ fn planned_work_is_a_handover_and_no_command_harms_the_volume() -> Result<()> {
 
     // Without its only current copy, the service waits until an operator accepts the loss.
     here.rmachine(&["rm", "-f", &current])?;
-    here.as_root(&stale, "systemctl restart fleet")?;
+    filter("")?;
     eventually("status says why the service waits", TIMEOUT, || {
-        let status = here.try_rmachine(&["status", "--cluster", "demo"]);
-        status.is_ok_and(|it| (it.stdout + &it.stderr).contains(&format!("volume promote data {stale}")))
+        status_says(&format!("volume promote data {stale}"))
     })?;
     here.rmachine(&["volume", "promote", "data", &stale, "--destroy-volume", "data"])?;
     shop.has_rows(&kept)?;
