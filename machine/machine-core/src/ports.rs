@@ -14,5 +14,7 @@ pub const FLEET_PORT: u16 = 49153;
 pub const SWARM_PORT: u16 = 2377;
 /// The UDP port of overlay networks. VXLAN has no authentication, so only members may reach it.
 pub const OVERLAY_PORT: u16 = 4789;
+/// The UDP port of the tunnel between the copies of replicated volumes.
+pub const REPLICATION_PORT: u16 = 4793;
 /// The TCP ports of a cluster's store and scheduler. All require a client certificate.
 pub const CLUSTER_PORTS: [u16; 3] = [KV_PORT, KV_PEER_PORT, FLEET_PORT];

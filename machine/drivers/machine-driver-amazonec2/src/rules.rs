@@ -5,7 +5,7 @@ use std::ops::RangeInclusive;
 
 use kube_core::layout::API_PORT;
 use machine_core::firewall::{Ports, Rules, Source};
-use machine_core::ports::{FLEET_PORT, KV_PEER_PORT, KV_PORT, OVERLAY_PORT, SWARM_PORT};
+use machine_core::ports::{FLEET_PORT, KV_PEER_PORT, KV_PORT, OVERLAY_PORT, REPLICATION_PORT, SWARM_PORT};
 
 const INTERNET: &str = "0.0.0.0/0";
 /// The description that marks a rule as managed for a cluster. Rules without such a mark belong to the user.
@@ -88,8 +88,8 @@ pub(crate) fn of_cluster(members: &[IpAddr], workstation: Option<IpAddr>) -> Vec
     for member in members.iter().filter(|member| member.is_ipv4()) {
         rules.push(rule("tcp", SWARM_PORT..=KV_PEER_PORT, member, MEMBER));
         rules.push(rule("tcp", FLEET_PORT..=FLEET_PORT, member, MEMBER));
-        // Encrypted overlay networks use the next port.
-        rules.push(rule("udp", OVERLAY_PORT..=OVERLAY_PORT + 1, member, MEMBER));
+        // The ports in between are those of encrypted overlays and pod networks.
+        rules.push(rule("udp", OVERLAY_PORT..=REPLICATION_PORT, member, MEMBER));
     }
     if let Some(workstation) = workstation.filter(|it| it.is_ipv4() && !members.contains(it)) {
         rules.extend([KV_PORT, FLEET_PORT].map(|port| rule("tcp", port..=port, &workstation, WORKSTATION)));
@@ -159,6 +159,14 @@ mod tests {
         assert!(
             !Rule::public("udp", 22).covers(&ssh) && !Rule { ports: 23..=80, ..ssh.clone() }.covers(&ssh)
         );
+    }
+
+    #[test]
+    fn members_reach_each_others_tunnels() {
+        let rules = of_cluster(&[IpAddr::from([192, 0, 2, 1])], None);
+        for port in [4789, 4790, 4793] {
+            assert!(rules.iter().any(|it| it.covers(&Rule::public("udp", port))), "{port}");
+        }
     }
 
     #[test]
