@@ -3,6 +3,9 @@
 //! While the store is unreachable, the agent changes nothing. After reconnecting, it reads its assignments, and stops
 //! the units that are no longer assigned to it. Only then does it start units. This fences a machine that was
 //! considered lost in the meantime.
+//!
+//! A unit that moves starts on its new machine only when the previous machine no longer reports it. So the agent reports
+//! a unit first, then reads that the unit is still assigned to it, and only then starts it.
 
 mod crashes;
 mod stops;
@@ -66,8 +69,15 @@ pub struct Agent<M> {
 struct Session {
     desired: Desired,
     watches: [ChangeWatch; 3],
+    reports: Reports,
+}
+
+/// What the agent has reported about its units.
+#[derive(Default)]
+struct Reports {
     /// The unit states that have been written to the store.
     published: BTreeMap<UnitName, StateRecord>,
+    /// The id of the lease to which those states are attached.
     published_under: i64,
     crashes: Crashes,
 }
@@ -114,7 +124,8 @@ impl<M: UnitManager> Agent<M> {
     async fn stop_if_removed(&mut self) {
         if self.was_removed().await {
             let mut nothing = Desired { removed: true, ..Desired::default() };
-            if let Err(error) = self.converge(&mut nothing, &mut Leaving::default()).await {
+            let stopped = self.converge(&mut nothing, &mut Leaving::default(), &mut Reports::default()).await;
+            if let Err(error) = stopped {
                 let error = &error as &dyn std::error::Error;
                 tracing::warn!(machine = %self.machine, error, "not all units stopped");
             }
@@ -148,29 +159,23 @@ impl<M: UnitManager> Agent<M> {
         *interruption = None;
         let mut resumed = self.registry.client().resumed();
         let mut leaving = Leaving::default();
-        let mut session = Session {
-            desired,
-            watches,
-            published: BTreeMap::new(),
-            published_under: 0,
-            crashes: Crashes::default(),
-        };
+        let mut session = Session { desired, watches, reports: Reports::default() };
         loop {
             // Without a lease, either the store is not answering or this machine has been removed. Check for a removal.
             if self.lease.borrow().is_none() && self.was_removed().await {
                 session.desired.removed = true;
             }
             self.follow_manager().await;
-            let convergence = self.converge(&mut session.desired, &mut leaving).await?;
+            let convergence = self.converge(&mut session.desired, &mut leaving, &mut session.reports).await?;
             if convergence.started {
                 // Most units start quickly. After a short wait, one write reports the result instead of one write per
                 // transition.
                 tokio::time::sleep(DEBOUNCE).await;
             }
-            self.publish(&mut session, convergence.refused).await?;
+            self.publish(&mut session.reports, &convergence.refused).await?;
             let look_again = Instant::now() + if convergence.waits { LET_GO } else { RESYNC_INTERVAL };
             let is_idle = self.ledger.units().is_empty()
-                && session.published.is_empty()
+                && session.reports.published.is_empty()
                 && self.assigned(&session.desired).is_empty();
             let [schedule, globals, settings] = &mut session.watches;
             let changes = tokio::select! {
@@ -182,7 +187,7 @@ impl<M: UnitManager> Agent<M> {
                     Vec::new()
                 }
                 _ = resumed.changed() => {
-                    session.published_under = 0;
+                    session.reports.published_under = 0;
                     Vec::new()
                 }
                 _ = self.lease.changed() => Vec::new(),
@@ -216,6 +221,7 @@ impl<M: UnitManager> Agent<M> {
         &mut self,
         desired: &mut Desired,
         leaving: &mut Leaving,
+        reports: &mut Reports,
     ) -> Result<Convergence, RegistryError> {
         let mut owned = Owned::default();
         let mut tasks = self.plan(desired);
@@ -246,8 +252,17 @@ impl<M: UnitManager> Agent<M> {
         }
         self.restore_pulled_in(leaving, &contents).await;
         self.ledger.sort_for_start(&mut starts);
+        let is_scheduled = |name: &UnitName| desired.scheduled.contains_key(name);
+        if starts.iter().any(is_scheduled) && !self.has_reported_all(desired, reports) {
+            self.publish(reports, &convergence.refused).await?;
+            owned = Owned::default();
+            if !self.has_reported_all(desired, reports) {
+                starts.retain(|name| !is_scheduled(name));
+                convergence.waits = true;
+            }
+        }
         let held = self.held_back(&starts, leaving, &mut owned, &contents).await?;
-        convergence.waits = !held.is_empty();
+        convergence.waits |= !held.is_empty();
         for name in starts.into_iter().filter(|name| !held.contains(name)) {
             let fence = match desired.scheduled.get(&name) {
                 Some(it) => owned.fence(&self.registry, &self.machine, &name, it.target).await?,
@@ -259,6 +274,14 @@ impl<M: UnitManager> Agent<M> {
         }
         convergence.waits |= self.ledger.resumable().next().is_some();
         Ok(convergence)
+    }
+
+    /// Returns whether the store has a state of every scheduled unit that is loaded here, under the present lease. A
+    /// start may pull in any of them.
+    fn has_reported_all(&self, desired: &Desired, reports: &Reports) -> bool {
+        let is_current = self.lease.borrow().as_ref().is_some_and(|it| it.id() == reports.published_under);
+        let mut loaded = desired.scheduled.keys().filter(|name| self.ledger.units().contains_key(*name));
+        is_current && loaded.all(|name| reports.published.contains_key(name))
     }
 
     /// Returns the state to report for a unit that is not loaded, because the machine has its own unit of that name.
@@ -445,16 +468,16 @@ impl<M: UnitManager> Agent<M> {
     /// Writes the states that the store does not have yet, all under the present lease.
     async fn publish(
         &mut self,
-        session: &mut Session,
-        refused: BTreeMap<UnitName, StateRecord>,
+        reports: &mut Reports,
+        refused: &BTreeMap<UnitName, StateRecord>,
     ) -> Result<(), RegistryError> {
         let Some(lease) = self.lease.borrow_and_update().clone() else { return Ok(()) };
-        if session.published_under != lease.id() {
+        if reports.published_under != lease.id() {
             // A lease may outlive a session, and a restore brings back older states.
-            session.published = self.registry.states_under(&self.machine, &lease).await?;
-            let down = session.published.values_mut().filter(|state| state.active != "active");
+            reports.published = self.registry.states_under(&self.machine, &lease).await?;
+            let down = reports.published.values_mut().filter(|state| state.active != "active");
             down.for_each(|state| (state.since, state.reason) = Default::default());
-            session.published_under = lease.id();
+            reports.published_under = lease.id();
         }
         let names: Vec<UnitName> = self.ledger.units().keys().cloned().collect();
         let statuses = match self.manager.states(&names).await {
@@ -467,14 +490,14 @@ impl<M: UnitManager> Agent<M> {
         };
         let mut states: BTreeMap<UnitName, StateRecord> =
             names.into_iter().zip(statuses).map(|(name, status)| self.state(name, status)).collect();
-        session.crashes.mark(&mut states, &mut self.manager).await;
+        reports.crashes.mark(&mut states, &mut self.manager).await;
         states.extend(refused.clone());
         let mut news: BTreeMap<UnitName, Option<StateRecord>> = states
             .iter()
-            .filter(|(name, state)| session.published.get(*name) != Some(*state))
+            .filter(|(name, state)| reports.published.get(*name) != Some(*state))
             .map(|(name, state)| (name.clone(), Some(state.clone())))
             .collect();
-        let gone = session.published.keys().filter(|name| !states.contains_key(*name));
+        let gone = reports.published.keys().filter(|name| !states.contains_key(*name));
         news.extend(gone.map(|name| (name.clone(), None)));
         for (name, state) in news.iter_mut().filter_map(|(name, state)| Some((name, state.as_mut()?))) {
             if state.launched
@@ -488,7 +511,7 @@ impl<M: UnitManager> Agent<M> {
         }
         if !news.is_empty() {
             self.registry.publish_states(&self.machine, &news, &lease).await?;
-            session.published = states;
+            reports.published = states;
         }
         Ok(())
     }

@@ -82,7 +82,14 @@ async fn hold(
     loop {
         let resumed = registry.client().resumed();
         let current = record.borrow_and_update().clone();
-        if let Err(error) = registry.register_machine(id, &current, lease).await {
+        let is_new = lease_out.borrow().as_ref().is_none_or(|known| known.id() != lease.id());
+        let register = async {
+            if is_new {
+                registry.inherit_states(id, &current, lease).await?;
+            }
+            registry.register_machine(id, &current, lease).await
+        };
+        if let Err(error) = register.await {
             tracing::warn!(machine = %id, error = &error as &dyn std::error::Error, "machine could not register");
             return match error {
                 RegistryError::Removed => Some(REMOVED_PAUSE),
@@ -90,7 +97,7 @@ async fn hold(
                 _ => None,
             };
         }
-        if lease_out.borrow().as_ref().is_none_or(|known| known.id() != lease.id()) {
+        if is_new {
             tracing::info!(machine = %id, lease = lease.id(), "machine registered");
             lease_out.send_replace(Some(Arc::clone(lease)));
         }

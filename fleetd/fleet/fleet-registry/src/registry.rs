@@ -281,6 +281,32 @@ impl Registry {
         Err(RegistryError::Contended { what: format!("machine {id}") })
     }
 
+    /// Moves a machine's unit states to a new lease, if the machine is still registered under another. Call it before
+    /// [`Self::register_machine`]. Otherwise the states could expire while the machine stays registered, and a unit
+    /// that moves would not wait for its stop here.
+    ///
+    /// # Errors
+    /// Fails if the store does not answer, or if the registration is another machine's.
+    pub async fn inherit_states(
+        &self,
+        id: &str,
+        record: &MachineRecord,
+        lease: &LeaseKeeper,
+    ) -> Result<(), RegistryError> {
+        let stored = self.client.get(self.keys.text(&Key::Machine(id.to_owned()))).await?;
+        let Some(registered) = stored.as_ref().and_then(read::<MachineRecord>) else { return Ok(()) };
+        registered.makes_room_for(record)?;
+        let states = self.client.get_prefix(self.keys.states_of(id)).await?.kvs;
+        for chunk in states.chunks(crate::schedule::OPS_PER_TXN) {
+            let is_unchanged = chunk.iter().map(|it| compare::modified_at(it.key.clone(), it.mod_revision));
+            let puts = chunk.iter().map(|it| op::put_leased(it.key.clone(), it.value.clone(), lease.id()));
+            if !self.client.txn(Txn::new().when(is_unchanged).then(puts)).await?.succeeded {
+                return Err(RegistryError::Contended { what: format!("the unit states of machine {id}") });
+            }
+        }
+        Ok(())
+    }
+
     /// Whether the store has this record of a machine, under this lease.
     ///
     /// # Errors

@@ -68,7 +68,7 @@ async fn a_global_unit_reaches_every_machine_while_it_is_active() -> Result<(), 
 }
 
 #[tokio::test]
-async fn a_machine_and_its_states_go_with_its_lease() -> Result<(), RegistryError> {
+async fn a_machine_and_its_states_go_with_its_latest_lease() -> Result<(), RegistryError> {
     let Some((_etcd, registry)) = store().await else { return Ok(()) };
     let lease = registry.machine_lease(Duration::from_secs(30)).await?;
     let record = MachineRecord {
@@ -85,7 +85,12 @@ async fn a_machine_and_its_states_go_with_its_lease() -> Result<(), RegistryErro
     let snapshot = registry.snapshot().await?;
     assert_eq!(snapshot.machines["m1"].metadata, [("disk".to_owned(), "ssd".to_owned())].into());
     assert_eq!(snapshot.states.len(), 300);
+    let successor = registry.machine_lease(Duration::from_secs(30)).await?;
+    registry.inherit_states("m1", &record, &successor).await?;
+    registry.register_machine("m1", &record, &successor).await?;
     lease.revoke().await?;
+    assert_eq!(registry.snapshot().await?.states.len(), 300);
+    successor.revoke().await?;
     let snapshot = registry.snapshot().await?;
     assert!(snapshot.machines.is_empty() && snapshot.states.is_empty());
     Ok(())

@@ -4,6 +4,7 @@
 //! units meanwhile. The invariants are:
 //!
 //! - A machine never starts a unit that is no longer assigned to it, so a unit's fence never decreases.
+//! - A machine reports a unit before it starts it.
 //! - A unit is never started while it runs on another machine, unless that machine was considered lost after it got the
 //!   unit.
 //! - Once the faults have ended, every unit that should run is running on exactly one machine, and no other unit is

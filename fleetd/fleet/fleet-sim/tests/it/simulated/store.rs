@@ -50,11 +50,25 @@ impl Core {
         events.iter().any(|event| event.r#type == EventType::Delete as i32)
     }
 
-    /// Returns the revision at which a key was last written, even if it is deleted by now, or 0 if it never was.
-    pub(crate) fn last_put(&self, key: &str) -> i64 {
+    /// Returns the revision at which a key was last written before `revision`, or 0 if it was not.
+    pub(crate) fn last_put(&self, key: &str, revision: i64) -> i64 {
         let events = self.events(0, key.as_bytes(), &[]);
-        let put = events.into_iter().rfind(|event| event.r#type == EventType::Put as i32);
-        put.and_then(|event| event.kv).map_or(0, |pair| pair.mod_revision)
+        let puts = events.into_iter().filter(|event| event.r#type == EventType::Put as i32);
+        puts.filter_map(|event| Some(event.kv?.mod_revision)).rfind(|put| *put < revision).unwrap_or(0)
+    }
+
+    /// Describes each change of the keys that end in one of these ways, with its revision and its lease.
+    pub(crate) fn describe_history(&self, endings: &[&str]) -> String {
+        let describe = |pair: &KeyValue| {
+            let key = String::from_utf8_lossy(&pair.key);
+            let change =
+                if pair.version == 0 { "deleted".to_owned() } else { format!("lease {}", pair.lease) };
+            endings
+                .iter()
+                .any(|it| key.ends_with(it))
+                .then(|| format!("\n{} {key}: {change}", pair.mod_revision))
+        };
+        self.history.iter().filter_map(|event| describe(event.kv.as_ref()?)).collect()
     }
 
     /// Returns the events for the key range given by `key` and `end`, starting at the revision `from`.

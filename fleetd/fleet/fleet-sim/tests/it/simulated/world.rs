@@ -88,18 +88,24 @@ impl World {
 
     fn started(&self, machine: &str, name: &UnitName, fence: i64) {
         // `given_up` checks whether the other machine has lost its registration since it got the unit. If the unit was
-        // moved off that machine while the machine was registered, only a loss since its last report of the unit
-        // counts. The new machine must wait for that report to go, and a machine that returns registers before it
+        // moved off that machine while the machine was registered, only a loss since its last report before the
+        // move counts. The new machine must wait for that report to go, and a machine that returns registers before it
         // reports again.
         let assigned = self.store.look().text(&format!("{DEFAULT_PREFIX}/schedule/{machine}/{name}"));
         let given_up = |other: &str, theirs: i64| {
             let was_taken = assigned.contains(&format!("\"from\":\"{other}\""));
             let state = Keys::new(DEFAULT_PREFIX).text(&Key::State(other.to_owned(), name.clone()));
-            let since = if was_taken { self.store.look().last_put(&state).max(theirs) } else { theirs };
+            let since =
+                if was_taken { self.store.look().last_put(&state, fence).max(theirs) } else { theirs };
             self.store.look().was_deleted_since(&format!("{DEFAULT_PREFIX}/machine/{other}"), since)
         };
+        let own_state = Keys::new(DEFAULT_PREFIX).text(&Key::State(machine.to_owned(), name.clone()));
+        let was_reported = self.store.look().last_put(&own_state, i64::MAX) != 0;
         let mut inner = self.inner();
         inner.starts += 1;
+        if !was_reported {
+            inner.wrong.push(format!("{:?}: {machine} starts {name} before it has reported it", now()));
+        }
         let highest = inner.fences.get(name).copied().unwrap_or(fence);
         if fence < highest {
             let wrong = format!("{:?}: {machine} starts {name} by {fence}, after {highest}", now());
@@ -121,8 +127,10 @@ impl World {
                 inner.handed_over += 1;
                 inner.orphans.insert(orphan);
             } else {
+                let history =
+                    self.store.look().describe_history(&[name.as_str(), &format!("machine/{other}")]);
                 let wrong = format!(
-                    "{:?}: {machine} starts {name} by {fence}, which runs on {other} by {since}: {assigned}",
+                    "{:?}: {machine} starts {name} by {fence}, which runs on {other} by {since}: {assigned}{history}",
                     now()
                 );
                 inner.wrong.push(wrong);
