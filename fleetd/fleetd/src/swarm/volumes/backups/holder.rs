@@ -101,7 +101,9 @@ impl State {
 
     /// Notes the outcome of an attempt that began at `start`.
     fn finish(&mut self, outcome: Result<Backup, String>, start: Timestamp, uptime: Duration) {
-        self.requested_at.take_if(|requested| *requested <= start);
+        // A request that came during the attempt needs no second backup, if this one has the data of a later instant.
+        let covered = outcome.as_ref().map_or(start, |backup| backup.time.max(start));
+        self.requested_at.take_if(|requested| *requested <= covered);
         self.has_failed = outcome.is_err();
         self.prune_error = None;
         let outcome = outcome.map(|backup| {
