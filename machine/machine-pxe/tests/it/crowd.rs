@@ -6,6 +6,7 @@ use std::fs;
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{Ipv4Addr, SocketAddrV4, TcpStream, UdpSocket};
 use std::os::fd::AsRawFd as _;
+use std::process::Command;
 use std::sync::atomic::AtomicBool;
 use std::thread;
 use std::time::Duration;
@@ -49,6 +50,7 @@ fn all_reach_the_installer() {
 fn all_get_the_config_of_a_worker() {
     assert!(test_kit::own_mounts_and_network());
     let dir = files();
+    add_neighbours();
     let book = dir.path().join("pxe.json");
     let config = Config {
         server: SERVER,
@@ -71,6 +73,14 @@ fn all_get_the_config_of_a_worker() {
         let known = &inventory.machines[&client.mac];
         assert_eq!((known.progress, known.address), (Progress::Configured, Some(client.address)));
     }
+}
+
+/// Enters each client's card into the ARP table, where a proxy looks for it. The loopback device has no such entries.
+fn add_neighbours() {
+    let entries =
+        clients().map(|it| format!("ip neighbour add {} lladdr {} dev cards\n", it.address, it.mac));
+    let script = format!("ip link add cards up type bridge\n{}", String::from_iter(entries));
+    assert!(Command::new("sh").args(["-ec", &script]).status().unwrap().success());
 }
 
 struct OpenCluster;
