@@ -1,4 +1,5 @@
-//! The table of drivers. No other module refers to a driver by name; commands query a driver's capabilities instead.
+//! The table of drivers. Commands query a driver's capabilities instead of its name. Only `joined` knows names, because
+//! that is all it has of another workstation's drivers.
 
 use std::path::Path;
 

@@ -31,9 +31,8 @@ pub fn require_hostbox(hostbox: Option<&Path>) -> Result<(), DriverError> {
     if hostbox.is_some_and(Path::is_file) {
         return Ok(());
     }
-    Err(DriverError::check("there is no `hostbox` to install on the host").hint(
-        "install rmachine's package, or build one with `rmachine image build` and name it with RMACHINE_HOSTBOX",
-    ))
+    Err(DriverError::check("there is no `hostbox` to install on the host")
+        .hint("install rmachine's package, or build one with `rmachine image build`"))
 }
 
 /// Returns the path of a `hostbox` program for `arch`. Tries the given path first, then the matching program beside it,

@@ -44,6 +44,7 @@ impl Generic {
         &self,
         name: &MachineName,
         arch: Option<Arch>,
+        hostbox: Option<PathBuf>,
     ) -> Result<Box<dyn Driver>, DriverError> {
         let address = self
             .generic_ip_address
@@ -56,7 +57,7 @@ impl Generic {
             ssh_port: self.generic_ssh_port,
             ssh_key_path: format!("machines/{name}/id_ed25519"),
             engine_port: self.generic_engine_port,
-            program: machine_provision::find_hostbox(),
+            program: hostbox,
         };
         let claim = if self.generic_take_over { Claim::TakeOver } else { Claim::Adopt };
         named::at(address, arch, claim, driver)

@@ -33,7 +33,12 @@ impl DriverKind for GenericKind {
             return Err(DriverError::check("one host can be only one machine")
                 .hint("run `create` once for each host, with its `--generic-ip-address`"));
         }
-        parse::<Generic>(request.flags)?.driver(&request.machine.name, request.workstation.requested_arch())
+        let workstation = request.workstation;
+        parse::<Generic>(request.flags)?.driver(
+            &request.machine.name,
+            workstation.requested_arch(),
+            workstation.hostbox(),
+        )
     }
 
     fn load(&self, _machine: &MachineDir, data: Value) -> Result<Box<dyn Driver>, DriverError> {

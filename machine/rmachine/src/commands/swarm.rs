@@ -22,7 +22,7 @@ pub(crate) struct Swarm {
 }
 
 pub(crate) fn run(context: &Context, args: &Swarm) -> Result<ExitCode, Failure> {
-    let mut command = tools::find("swarm")?;
+    let mut command = tools::find(context, "swarm")?;
     if let (Some(service), None) = (discovery::own_service(context), std::env::var_os(SERVICE_VARIABLE)) {
         command.env(SERVICE_VARIABLE, service);
     }

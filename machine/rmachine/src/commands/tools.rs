@@ -17,7 +17,7 @@ use hostos_api::Arch;
 use machine_cluster::moved;
 use machine_control::context::Context;
 use machine_control::failure::Failure;
-use machine_provision::{find_hostbox, hostbox_for};
+use machine_provision::hostbox_for;
 use machine_types::MachineName;
 
 use crate::commands::env::cluster_variables;
@@ -40,7 +40,7 @@ pub(crate) fn run(context: &Context, program: &str, args: &Tool) -> Result<ExitC
         _ => &args.words,
     };
     if requests_help(words) {
-        return help(program, words);
+        return help(context, program, words);
     }
     let name = named_or_current(context, args.cluster.as_ref())?;
     moved::follow_cluster(context, &name);
@@ -57,7 +57,7 @@ pub(crate) fn run(context: &Context, program: &str, args: &Tool) -> Result<ExitC
 /// Returns a command that runs the client `program`, with the environment variables that point it to the cluster
 /// `name`.
 pub(super) fn for_cluster(context: &Context, program: &str, name: &MachineName) -> Result<Command, Failure> {
-    let mut command = find(program)?;
+    let mut command = find(context, program)?;
     command.envs(cluster_variables(context, name, None)?);
     if std::env::var_os("FLEETCTL_REQUEST_TIMEOUT").is_none() {
         // Emulated machines are slow to answer.
@@ -80,10 +80,10 @@ fn requests_help(words: &[String]) -> bool {
 }
 
 /// Prints the program's own help, and the one flag that rmachine adds.
-fn help(program: &str, words: &[String]) -> Result<ExitCode, Failure> {
+fn help(context: &Context, program: &str, words: &[String]) -> Result<ExitCode, Failure> {
     let default = ["--help".to_owned()];
     let words = if words.is_empty() { &default } else { words };
-    let status = find(program)?
+    let status = find(context, program)?
         .args(words)
         .status()
         .map_err(|error| Failure::because(format!("could not start {program}"), &error))?;
@@ -101,7 +101,7 @@ pub(crate) fn complete(
     cluster: Option<&MachineName>,
     position: &Position<'_>,
 ) {
-    let Ok(mut command) = find(program) else { return };
+    let Ok(mut command) = find(context, program) else { return };
     let cluster = named_or_current(context, cluster);
     if let Ok(variables) = cluster.and_then(|name| cluster_variables(context, &name, None)) {
         command.envs(variables);
@@ -123,13 +123,13 @@ fn without_cluster_flag(words: &[String]) -> Vec<String> {
     words.iter().filter(|word| !drops(word)).cloned().collect()
 }
 
-pub(crate) fn find(program: &str) -> Result<Command, Failure> {
-    let mut command = find_program(program)?;
+pub(crate) fn find(context: &Context, program: &str) -> Result<Command, Failure> {
+    let mut command = find_program(context, program)?;
     command.env(command_guide::CALLED_AS, format!("rmachine {program}"));
     Ok(command)
 }
 
-fn find_program(program: &str) -> Result<Command, Failure> {
+fn find_program(context: &Context, program: &str) -> Result<Command, Failure> {
     let own = std::env::current_exe().ok();
     let beside = own.as_deref().and_then(Path::parent);
     if let Some(path) = beside.map(|dir| dir.join(program)).filter(|path| path.is_file()) {
@@ -146,11 +146,10 @@ fn find_program(program: &str) -> Result<Command, Failure> {
     let path = std::env::var_os("PATH").unwrap_or_default();
     let found: Option<PathBuf> =
         std::env::split_paths(&path).map(|dir| dir.join(program)).find(|path| path.is_file());
-    let installed = hostbox_for(find_hostbox().as_deref(), Arch::NATIVE).ok();
+    let installed = hostbox_for(crate::image::from_source::hostbox(context).as_deref(), Arch::NATIVE).ok();
     found.map(Command::new).or(installed.map(in_hostbox)).ok_or_else(|| {
-        Failure::new(format!("there is no `{program}` on this workstation")).hint(format!(
-            "put `{program}` into PATH, or set RMACHINE_HOSTBOX to the `hostbox` of `rmachine image build`"
-        ))
+        Failure::new(format!("there is no `{program}` on this workstation"))
+            .hint(format!("build it with `rmachine image build`, or put `{program}` into PATH"))
     })
 }
 

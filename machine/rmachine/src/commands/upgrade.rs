@@ -127,7 +127,7 @@ pub(crate) fn run(context: &Context, args: &Upgrade) -> Result<ExitCode, Failure
     let mut programs = BTreeMap::new();
     let mut with_image = Vec::new();
     for machine in &machines {
-        match daemons::program_for(machine)? {
+        match daemons::program_for(context, machine)? {
             Some(program) => drop(programs.insert(&machine.record.name, program)),
             None if diskless::applies(machine, args)? => {}
             None => with_image.push(check_upgradable(machine).map(|()| machine)?),

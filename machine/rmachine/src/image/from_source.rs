@@ -50,15 +50,27 @@ pub(crate) fn build(
     let image = Image::add(&context.store, &target.join("image").join(arch.release_directory(flavor)))?;
     let commit = commit_of(source).unwrap_or_default();
     machine_store::write_atomic(&commit_file(context, &image), commit.as_bytes(), 0o600)?;
-    let hostbox = context.store.cache().join(format!("hostbox-{arch}"));
-    fs::rename(target.join(arch.rust_target()).join("release/hostbox"), &hostbox)
-        .and_then(|()| fs::remove_dir_all(&target))
-        .map_err(|error| Failure::because(format!("could not clean up {}", target.display()), &error))?;
-    eprintln!(
-        "hint: for `rmachine kvctl` and `fleetctl`, and for hosts with another system, set RMACHINE_HOSTBOX={}",
-        hostbox.display()
-    );
+    let daemons = daemons_directory(context);
+    context.store.make_dir(&daemons)?;
+    fs::rename(
+        target.join(arch.rust_target()).join("release/hostbox"),
+        daemons.join(format!("hostbox-{arch}")),
+    )
+    .and_then(|()| fs::remove_dir_all(&target))
+    .map_err(|error| Failure::because(format!("could not clean up {}", target.display()), &error))?;
     Ok(image)
+}
+
+/// Finds the program with the daemons and their clients: the one that was installed with rmachine, or else one that
+/// [`build`] has left.
+pub(crate) fn hostbox(context: &Context) -> Option<PathBuf> {
+    let built = Arch::ALL.map(|arch| daemons_directory(context).join(format!("hostbox-{arch}")));
+    machine_provision::find_hostbox().or_else(|| built.into_iter().find(|path| path.is_file()))
+}
+
+/// Each version has its own directory, so that a newer rmachine never installs older daemons.
+fn daemons_directory(context: &Context) -> PathBuf {
+    context.store.cache().join(concat!("daemons-", env!("CARGO_PKG_VERSION")))
 }
 
 /// Offers to build the missing image, and builds it if the user at the terminal agrees. Otherwise returns an error that

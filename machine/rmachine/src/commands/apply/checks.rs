@@ -47,7 +47,7 @@ pub(super) fn before_plan(run: &Run<'_>, plan: &Plan) -> Result<(), Failure> {
                 provider::view(Machine::load(run.context, name)?)?.check_removal()?;
             }
             Step::Add(Kind::Unit, _) | Step::Update(Kind::Unit, _) | Step::Delete(Kind::Unit, _) => {
-                tools::find("fleetctl")?;
+                tools::find(run.context, "fleetctl")?;
             }
             Step::Update(Kind::Backups, _) | Step::Add(Kind::Address, _) if !run.args.restore => {
                 refuse_rehearsal(run)?;

@@ -84,7 +84,7 @@ impl Workstation for ThisWorkstation<'_> {
     }
 
     fn hostbox(&self) -> Option<PathBuf> {
-        machine_provision::find_hostbox()
+        crate::image::from_source::hostbox(self.context)
     }
 
     fn shared_directories(&self, user: &str) -> Result<Vec<Directory>, DriverError> {

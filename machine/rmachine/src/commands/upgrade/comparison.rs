@@ -29,7 +29,7 @@ pub(crate) fn compare(
     machine: &Machine,
     release: &str,
 ) -> Result<Option<Comparison>, Failure> {
-    if let Some(program) = daemons::program_for(machine)? {
+    if let Some(program) = daemons::program_for(context, machine)? {
         if release != image::CURRENT {
             return Err(has_no_image(machine.record.name.as_str()));
         }

@@ -3,17 +3,18 @@
 
 use std::path::{Path, PathBuf};
 
+use machine_control::context::Context;
 use machine_control::failure::Failure;
 use machine_control::machine::Machine;
 use machine_control::ssh::shell;
-use machine_provision::{find_hostbox, has_daemons, host_arch, hostbox_for, installed_daemons};
+use machine_provision::{has_daemons, host_arch, hostbox_for, installed_daemons};
 use sha2::{Digest as _, Sha256};
 
 use super::job::{Job, Outcome};
 
 /// Returns the path of the hostbox to install for the host's architecture. Returns `None` unless the machine runs our
 /// daemons on its own operating system.
-pub(super) fn program_for(machine: &Machine) -> Result<Option<PathBuf>, Failure> {
+pub(super) fn program_for(context: &Context, machine: &Machine) -> Result<Option<PathBuf>, Failure> {
     if machine_provision::runs_our_image(&machine.place) {
         return Ok(None);
     }
@@ -21,7 +22,7 @@ pub(super) fn program_for(machine: &Machine) -> Result<Option<PathBuf>, Failure>
     let Some(login) = login.filter(has_daemons) else { return Ok(None) };
     let arch = host_arch(&login, None)?.unwrap_or_else(|| machine.driver.arch());
     let within = format!("machine `{}` cannot be upgraded", machine.record.name);
-    hostbox_for(find_hostbox().as_deref(), arch)
+    hostbox_for(crate::image::from_source::hostbox(context).as_deref(), arch)
         .map(Some)
         .map_err(|error| Failure::from(error).within(&within))
 }
