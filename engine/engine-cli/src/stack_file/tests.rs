@@ -44,14 +44,14 @@ fn mistakes_are_named_with_their_place() {
         ("{imgae: i}", "services.w.imgae: this key is not supported in a stack file; did you mean image?"),
         ("{image: '${A:?set it}'}", "line 2: required variable A is missing a value: set it"),
         ("{image: $1}", "line 2: invalid interpolation format"),
-        ("{image: i, image: j}", "line 2: the key image appears twice"),
+        ("{image: i, image: j}", "line 2: the key `image` appears twice"),
         ("{image: i, ports: 80}", "services.w.ports: expected a list"),
         ("{image: i, ports: [{published: 1}]}", "services.w.ports.0: target is required"),
         ("{image: i, deploy: {replicas: many}}", "services.w.deploy.replicas: expected a number"),
         ("{image: i, deploy: {mode: global, replicas: 1}}", "service w: replicas can only be used"),
         ("{image: i, volumes: ['v:/v']}", "service w: undefined volume \"v\""),
         ("{image: i, secrets: [p]}", "service w: undefined secret \"p\""),
-        ("{image: i, ports: !override []}", "line 2: the YAML tag !override is not supported"),
+        ("{image: i, ports: !override []}", "line 2: the YAML tag `!override` is not supported"),
         ("", "service w: image is required"),
         ("[i]", "services.w: expected a mapping"),
     ] {
@@ -97,7 +97,7 @@ fn a_host_address_is_refused_only_in_strict_mode() {
 fn expansion_is_bounded() {
     let level = |n: usize| format!("x-{n}: &a{n} [{}]\n", format!("*a{}, ", n - 1).repeat(9));
     let bomb = format!("x-0: &a0 a\n{}", (1..20).map(level).collect::<String>());
-    for file in [bomb, "[".repeat(200)] {
-        assert!(first_service(&[&file]).unwrap_err().contains("expands to over"));
+    for (file, limit) in [(bomb, "more than 64 MiB"), ("[".repeat(200), "more than 32 levels")] {
+        assert!(first_service(&[&file]).unwrap_err().contains(limit));
     }
 }

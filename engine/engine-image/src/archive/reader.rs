@@ -359,7 +359,10 @@ fn apply(entry: &mut Entry, key: &[u8], value: &[u8], sparse: &mut SparsePax) ->
         b"size" => entry.size = number()?,
         b"uid" => entry.uid = header::id(number()? as i64)?,
         b"gid" => entry.gid = header::id(number()? as i64)?,
-        b"mtime" => (entry.mtime, entry.mtime_nanos) = parse_time(value)?,
+        b"mtime" => {
+            (entry.mtime, entry.mtime_nanos) =
+                pax_time::parse(value).ok_or_else(|| bad("archive/tar: invalid time in a PAX record"))?;
+        }
         b"GNU.sparse.major" => sparse.major = Some(number()?),
         b"GNU.sparse.name" => sparse.name = Some(value.to_vec()),
         b"GNU.sparse.realsize" | b"GNU.sparse.size" => sparse.real_size = Some(number()?),
@@ -409,21 +412,6 @@ fn parse_decimal(text: &[u8]) -> io::Result<u64> {
         .ok()
         .and_then(|text| text.parse().ok())
         .ok_or_else(|| bad("archive/tar: invalid number in a PAX record"))
-}
-
-/// Parses a PAX time, such as `1.5` or `-1.5`, into seconds and nanoseconds. The seconds are rounded down, so the
-/// nanoseconds are never negative.
-fn parse_time(text: &[u8]) -> io::Result<(i64, u32)> {
-    let invalid = || bad("archive/tar: invalid time in a PAX record");
-    let text = std::str::from_utf8(text).map_err(|_| invalid())?;
-    let (whole, fraction) = text.split_once('.').unwrap_or((text, ""));
-    let seconds: i64 = whole.parse().map_err(|_| invalid())?;
-    let digits: String = fraction.chars().chain("000000000".chars()).take(9).collect();
-    let nanos: u32 = digits.parse().map_err(|_| invalid())?;
-    match (text.starts_with('-'), nanos) {
-        (true, 1..) => Ok((seconds.checked_sub(1).ok_or_else(invalid)?, 1_000_000_000 - nanos)),
-        _ => Ok((seconds, nanos)),
-    }
 }
 
 fn number_line(text: &[u8], line: usize) -> io::Result<u64> {
@@ -500,10 +488,4 @@ fn only_the_whole_name_makes_a_file_a_directory() {
         assert_eq!(reader.content_bytes(4).expect("valid"), b"text");
         assert_eq!(reader.next_entry().expect("valid").expect("an entry").kind, Kind::Folder);
     }
-}
-
-#[test]
-fn a_time_before_1970_is_rounded_down_and_must_fit() {
-    assert_eq!(parse_time(b"-1.25").expect("valid"), (-2, 750_000_000));
-    assert!(parse_time(format!("{}.5", i64::MIN).as_bytes()).is_err());
 }

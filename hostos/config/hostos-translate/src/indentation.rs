@@ -2,16 +2,16 @@
 //! indentation, and configs rely on that. Our parser follows the YAML specification and rejects such lines. This module
 //! indents them, which changes neither their meaning nor the line numbers.
 
-use hostos_config::Diagnostic;
+use yaml_tree::{Error, Problem};
 
 /// Indents the lines that `error` refers to. Returns `None` if the error is not about indentation.
-pub(crate) fn repair(text: &str, error: &Diagnostic) -> Option<String> {
-    let line = usize::try_from(error.line).ok()?.checked_sub(1)?;
-    let column = usize::try_from(error.column).ok()?;
+pub(crate) fn repair(text: &str, error: &Error) -> Option<String> {
+    let line = error.at.line.checked_sub(1)?;
+    let column = error.at.column;
     let start: usize = text.split_inclusive('\n').take(line).map(str::len).sum();
     let (before, rest) = text.split_at(start);
     // The YAML parser's errors have no kind, so only their text identifies them.
-    let parser_text = error.message.strip_prefix(crate::yaml::SYNTAX_ERROR_PREFIX)?;
+    let Problem::Syntax(parser_text) = &error.problem else { return None };
     match parser_text.strip_prefix("invalid indentation")? {
         "" | " in flow construct" => Some(format!("{before}        {rest}")),
         " in quoted scalar" => {

@@ -1,23 +1,19 @@
-//! Parses YAML into a tree with positions, expanding aliases and merge keys (`<<`).
+//! Reads the values of a YAML document, and reports each mistake with its position and path.
 //!
 //! Scalars stay text: as in Butane, the key decides whether `0644` or `no` is a string, a number or a boolean.
 
 use std::borrow::Cow;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use hostos_config::{Diagnostic, Severity};
-use yaml_rust2::parser::{Event, Parser};
-use yaml_rust2::scanner::{Marker, TScalarStyle};
+use yaml_tree::{Content, Entry, Position, Problem, RepeatedKeys};
 
 use crate::indentation;
 
 /// The limit on the total number of bytes that are parsed again while the indentation is being repaired.
 const MAX_REPARSED: usize = 8 << 20;
-const MAX_DEPTH: usize = 32;
-/// The maximum memory of a document with its aliases expanded.
-const MAX_EXPANDED: usize = 64 << 20;
-/// The approximate memory of a node, without its text.
-const NODE_SIZE: usize = 256;
+/// Keys are limited in length, because each key is copied into the path of every node below it.
+const MAX_KEY: usize = 128;
 
 pub type Result<T> = std::result::Result<T, Diagnostic>;
 
@@ -54,7 +50,7 @@ enum Style {
 
 /// Reads one document, within limits on its depth and its expanded size.
 pub fn parse(text: &str) -> Result<Node> {
-    let mut result = parse_strictly(text);
+    let mut result = yaml_tree::parse(text, RepeatedKeys::Refused);
     let mut text = Cow::Borrowed(text);
     let mut parsed = 0;
     while let Some(repaired) = result.as_ref().err().and_then(|error| indentation::repair(&text, error)) {
@@ -62,161 +58,54 @@ pub fn parse(text: &str) -> Result<Node> {
         if parsed > MAX_REPARSED {
             break;
         }
-        result = parse_strictly(&repaired);
+        result = yaml_tree::parse(&repaired, RepeatedKeys::Refused);
         text = Cow::Owned(repaired);
     }
-    result
-}
-
-fn parse_strictly(text: &str) -> Result<Node> {
-    let mut reader = Reader { parser: Parser::new_from_str(text), anchors: BTreeMap::new(), size: 0 };
-    let mut root: Option<Node> = None;
-    loop {
-        match reader.next()? {
-            (Event::StreamEnd, _) => break,
-            (Event::StreamStart | Event::DocumentStart | Event::DocumentEnd, _) => {}
-            (event, at) => match reader.node(event, at, 0)? {
-                node if node.is_null() => {}
-                node if root.is_some() => {
-                    return Err(node.at.error("a config is one YAML document, and this is a second one"));
-                }
-                node => root = Some(node),
-            },
-        }
-    }
-    let mut root =
-        root.unwrap_or(Node { at: Place { line: 1, column: 1, path: String::new() }, value: Value::Null });
+    let mut root = match result.map_err(|error| diagnostic(&error))? {
+        Some(root) => Node::of(root)?,
+        None => Node { at: Place { line: 1, column: 1, path: String::new() }, value: Value::Null },
+    };
     root.set_paths("$".into());
     Ok(root)
 }
 
-/// The prefix of a syntax error's message. The YAML parser's own text follows it.
-pub(crate) const SYNTAX_ERROR_PREFIX: &str = "invalid YAML: ";
-
-struct Reader<'t> {
-    parser: Parser<std::str::Chars<'t>>,
-    /// The anchored nodes by id, each with its expanded size.
-    anchors: BTreeMap<usize, (Node, usize)>,
-    size: usize,
-}
-
-impl Reader<'_> {
-    fn next(&mut self) -> Result<(Event, Place)> {
-        match self.parser.next_token() {
-            Ok((event, marker)) => Ok((event, Place::of(&marker))),
-            Err(error) => {
-                Err(Place::of(error.marker()).error(format!("{SYNTAX_ERROR_PREFIX}{}", error.info())))
-            }
-        }
-    }
-
-    fn node(&mut self, event: Event, mut at: Place, depth: usize) -> Result<Node> {
-        let start = self.size;
-        self.grow(NODE_SIZE, depth, &at)?;
-        let (value, anchor, tag) = match event {
-            Event::Alias(id) => return self.alias(id, at, depth),
-            Event::Scalar(text, style, anchor, tag) => {
-                self.grow(text.len(), depth, &at)?;
-                let value = match tag.as_ref().map(|tag| tag.suffix.as_str()) {
-                    Some("binary") => Value::Scalar(text, Style::Binary),
-                    Some("str") => Value::Scalar(text, Style::Quoted),
-                    _ if style != TScalarStyle::Plain => Value::Scalar(text, Style::Quoted),
-                    _ if matches!(text.as_str(), "" | "~" | "null" | "Null" | "NULL") => Value::Null,
-                    _ => Value::Scalar(text, Style::Plain),
-                };
-                (value, anchor, tag)
-            }
-            Event::SequenceStart(anchor, tag) => (Value::List(self.list(depth)?), anchor, tag),
-            Event::MappingStart(anchor, tag) => {
-                let entries = self.map(depth)?;
-                // The parser reports a block mapping at its first colon.
-                if let Some((_, first)) = entries.first().filter(|(_, first)| first.at.line == at.line) {
-                    at.column = at.column.min(first.at.column);
-                }
-                (Value::Map(entries), anchor, tag)
-            }
-            _ => return Err(at.error("invalid YAML: a value is missing")),
-        };
-        if let Some(tag) = tag.filter(|tag| tag.handle == "!") {
-            let error = at.error(format!("the YAML tag `!{}` is not supported", tag.suffix));
-            return Err(hint(error, "quote a value that begins with `!`"));
-        }
-        let node = Node { at, value };
-        if anchor != 0 {
-            let size = self.size - start;
-            self.grow(size, depth, &node.at)?;
-            self.anchors.insert(anchor, (node.clone(), size));
-        }
-        Ok(node)
-    }
-
-    fn alias(&mut self, id: usize, at: Place, depth: usize) -> Result<Node> {
-        let (node, size) = self.anchors.get(&id).ok_or_else(|| at.error("this alias contains itself"))?;
-        let size = *size;
-        let height = node.height();
-        self.grow(size, depth + height, &at)?;
-        Ok(Node { at, value: self.anchors[&id].0.value.clone() })
-    }
-
-    fn grow(&mut self, size: usize, depth: usize, at: &Place) -> Result<()> {
-        self.size += size;
-        if depth > MAX_DEPTH {
-            Err(at.error(format!("the YAML is nested more than {MAX_DEPTH} levels deep")))
-        } else if self.size > MAX_EXPANDED {
-            Err(at.error(format!("the YAML expands to more than {} MiB", MAX_EXPANDED >> 20)))
-        } else {
-            Ok(())
-        }
-    }
-
-    fn list(&mut self, depth: usize) -> Result<Vec<Node>> {
-        let mut items = Vec::new();
-        loop {
-            match self.next()? {
-                (Event::SequenceEnd, _) => return Ok(items),
-                (event, at) => items.push(self.node(event, at, depth + 1)?),
-            }
-        }
-    }
-
-    fn map(&mut self, depth: usize) -> Result<Vec<(String, Node)>> {
-        let mut entries = Vec::new();
-        let mut merged = Vec::new();
-        let mut seen = BTreeSet::new();
-        loop {
-            let key = match self.next()? {
-                (Event::MappingEnd, _) => break,
-                (event, at) => self.node(event, at, depth + 1)?,
-            };
-            let Value::Scalar(name, style) = key.value else {
-                let error = key.at.error("a key must be a string");
-                return Err(hint(
-                    error,
-                    "if this is a placeholder such as `{{ name }}`, fill in the template first",
-                ));
-            };
-            let (event, at) = self.next()?;
-            let node = Node { at: key.at, value: self.node(event, at, depth + 1)?.value };
-            // Keys are limited in length, because each key is copied into the path of every node below it.
-            if name.len() > 128 {
-                return Err(node.at.error("a key has at most 128 bytes"));
-            } else if name == "<<" && style == Style::Plain {
-                merged.extend(node.into_merged()?);
-            } else if seen.insert(name.clone()) {
-                entries.push((name, node));
-            } else {
-                return Err(hint(
-                    node.at.error(format!("the key `{name}` appears twice")),
-                    "combine the two",
-                ));
-            }
-        }
-        entries.extend(merged.into_iter().filter(|(name, _)| seen.insert(name.clone())));
-        Ok(entries)
-    }
+fn diagnostic(error: &yaml_tree::Error) -> Diagnostic {
+    let advice = match error.problem {
+        Problem::LocalTag(_) => "quote a value that begins with `!`",
+        Problem::ComplexKey => "if this is a placeholder such as `{{ name }}`, fill in the template first",
+        Problem::RepeatedKey(_) => "combine the two",
+        _ => "",
+    };
+    hint(Place::of(error.at).error(error.problem.to_string()), advice)
 }
 
 impl Node {
+    fn of(node: yaml_tree::Node) -> Result<Self> {
+        let entry = |Entry { at, key, value, .. }| {
+            let at = Place::of(at);
+            if key.text.len() > MAX_KEY {
+                return Err(at.error(format!("a key has at most {MAX_KEY} bytes")));
+            }
+            Ok((key.text, Self { at, value: Self::of(value)?.value }))
+        };
+        let is_null = node.is_null();
+        let value = match node.content {
+            _ if is_null => Value::Null,
+            Content::Scalar(scalar) => {
+                let style = match node.tag.as_deref() {
+                    Some("binary") => Style::Binary,
+                    Some("str") => Style::Quoted,
+                    _ if scalar.is_plain => Style::Plain,
+                    _ => Style::Quoted,
+                };
+                Value::Scalar(scalar.text, style)
+            }
+            Content::List(items) => Value::List(items.into_iter().map(Self::of).collect::<Result<_>>()?),
+            Content::Map(entries) => Value::Map(entries.into_iter().map(entry).collect::<Result<_>>()?),
+        };
+        Ok(Self { at: Place::of(node.at), value })
+    }
+
     pub fn is_null(&self) -> bool {
         matches!(self.value, Value::Null)
     }
@@ -358,26 +247,6 @@ impl Node {
         self.at.error(format!("expected {expected}, found {found}"))
     }
 
-    /// Returns the entries that the merge key `<<` adds. If two entries have the same key, the first wins.
-    fn into_merged(self) -> Result<Vec<(String, Node)>> {
-        match self.value {
-            Value::Map(entries) => Ok(entries),
-            Value::List(items) => {
-                Ok(items.into_iter().map(Self::into_merged).collect::<Result<Vec<_>>>()?.concat())
-            }
-            _ => Err(self.mismatch("a mapping after `<<`")),
-        }
-    }
-
-    fn height(&self) -> usize {
-        let highest = match &self.value {
-            Value::List(items) => items.iter().map(Self::height).max(),
-            Value::Map(entries) => entries.iter().map(|(_, node)| node.height()).max(),
-            Value::Null | Value::Scalar(..) => None,
-        };
-        highest.map_or(0, |height| height + 1)
-    }
-
     fn set_paths(&mut self, mut path: String) {
         // No schema has paths this long.
         path.truncate(path.floor_char_boundary(160));
@@ -398,9 +267,9 @@ impl Node {
 }
 
 impl Place {
-    fn of(marker: &Marker) -> Self {
+    fn of(position: Position) -> Self {
         let number = |value: usize| u32::try_from(value).unwrap_or(u32::MAX);
-        Self { line: number(marker.line()), column: number(marker.col() + 1), path: String::new() }
+        Self { line: number(position.line), column: number(position.column), path: String::new() }
     }
 
     /// Creates an error at this position. [`crate::parse`] adds the file name later.

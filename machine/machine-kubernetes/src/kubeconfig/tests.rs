@@ -100,7 +100,7 @@ fn a_file_that_cannot_be_changed_safely_is_left_alone() {
     let foreign = USERS.replace("  name: work\ncurrent", "  name: rmachine-k\ncurrent");
     for (text, reason) in [
         ("a: [", "not a kubeconfig"),
-        ("a: 1\n---\nb: 2", "not one YAML mapping"),
+        ("a: 1\n---\nb: 2", "must be one YAML document"),
         ("users: me", "`users` is not a list"),
         ("a: !!binary aGk=", "YAML tag"),
         (&foreign, "that rmachine did not add"),

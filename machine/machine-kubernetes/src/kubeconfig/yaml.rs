@@ -3,16 +3,8 @@
 //! kubectl reads YAML 1.1, where `yes` is true and `"1_000"` must keep its quotes; a round trip through the values of
 //! YAML 1.2 would change both. Comments are lost and aliases expanded, as when kubectl itself rewrites the file.
 
-use std::collections::BTreeMap;
-
 use serde_json::Value;
-use yaml_rust2::Event;
-use yaml_rust2::parser::Parser;
-use yaml_rust2::scanner::TScalarStyle;
-
-const MAX_DEPTH: usize = 64;
-/// The maximum size of all expanded aliases together.
-const MAX_EXPANSION: usize = 16 << 20;
+use yaml_tree::{Content, RepeatedKeys, Scalar};
 
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Node {
@@ -22,28 +14,29 @@ pub(super) enum Node {
     Map(Vec<(Node, Node)>),
 }
 
-struct Reader<'a> {
-    parser: Parser<std::str::Chars<'a>>,
-    anchors: BTreeMap<usize, Node>,
-    expanded: usize,
-}
-
 impl Node {
     /// Parses a YAML document. An empty text is an empty map.
     pub(super) fn parse(text: &str) -> Result<Self, String> {
-        let mut reader = Reader { parser: Parser::new_from_str(text), anchors: BTreeMap::new(), expanded: 0 };
-        let mut documents = Vec::new();
-        loop {
-            match reader.event()? {
-                Event::DocumentStart => documents.extend(reader.node(0)?.filter(|node| !node.is_null())),
-                Event::StreamEnd => break,
-                _ => {}
-            }
+        let root = yaml_tree::parse(text, RepeatedKeys::Kept).map_err(|error| error.to_string())?;
+        match root.map(Self::of_tree).transpose()? {
+            None => Ok(Self::Map(Vec::new())),
+            Some(map @ Self::Map(_)) => Ok(map),
+            Some(_) => Err("it is not a YAML mapping".into()),
         }
-        match (documents.pop(), documents.is_empty()) {
-            (None, _) => Ok(Self::Map(Vec::new())),
-            (Some(map @ Self::Map(_)), true) => Ok(map),
-            _ => Err("it is not one YAML mapping".into()),
+    }
+
+    fn of_tree(node: yaml_tree::Node) -> Result<Self, String> {
+        let scalar = |it: Scalar| if it.is_plain { Self::Plain(it.text) } else { Self::Quoted(it.text) };
+        match node.content {
+            _ if node.tag.is_some() => Err("it has a YAML tag, which rmachine cannot keep".into()),
+            Content::Scalar(it) => Ok(scalar(it)),
+            Content::List(items) => {
+                items.into_iter().map(Self::of_tree).collect::<Result<_, _>>().map(Self::List)
+            }
+            Content::Map(entries) => {
+                let pairs = entries.into_iter().map(|it| Ok((scalar(it.key), Self::of_tree(it.value)?)));
+                pairs.collect::<Result<_, _>>().map(Self::Map)
+            }
         }
     }
 
@@ -132,51 +125,5 @@ impl Node {
                 lines
             }
         }
-    }
-}
-
-impl Reader<'_> {
-    fn event(&mut self) -> Result<Event, String> {
-        self.parser.next_token().map(|(event, _)| event).map_err(|error| error.to_string())
-    }
-
-    /// Parses the next node, or returns `None` at the end of a list or map.
-    fn node(&mut self, depth: usize) -> Result<Option<Node>, String> {
-        let (node, anchor) = match self.event()? {
-            _ if depth > MAX_DEPTH => return Err("it is nested too deeply".into()),
-            Event::Scalar(text, TScalarStyle::Plain, anchor, None) => (Node::Plain(text), anchor),
-            Event::Scalar(text, _, anchor, None) => (Node::Quoted(text), anchor),
-            Event::SequenceStart(anchor, None) => {
-                let mut items = Vec::new();
-                while let Some(item) = self.node(depth + 1)? {
-                    items.push(item);
-                }
-                (Node::List(items), anchor)
-            }
-            Event::MappingStart(anchor, None) => {
-                let mut pairs = Vec::new();
-                while let Some(key) = self.node(depth + 1)? {
-                    if matches!(key, Node::List(_) | Node::Map(_)) {
-                        return Err("one of its keys is not a scalar".into());
-                    }
-                    pairs.push((key, self.node(depth + 1)?.ok_or("one of its keys has no value")?));
-                }
-                (Node::Map(pairs), anchor)
-            }
-            Event::Alias(anchor) => {
-                let node = self.anchors.get(&anchor).ok_or("one of its aliases contains itself")?;
-                self.expanded += node.render().len();
-                if self.expanded > MAX_EXPANSION {
-                    return Err("its aliases expand too far".into());
-                }
-                return Ok(Some(node.clone()));
-            }
-            Event::SequenceEnd | Event::MappingEnd => return Ok(None),
-            _ => return Err("it has a YAML tag, which rmachine cannot keep".into()),
-        };
-        if anchor != 0 {
-            self.anchors.insert(anchor, node.clone());
-        }
-        Ok(Some(node))
     }
 }

@@ -144,23 +144,13 @@ fn modified(entry: &mut Entry<'_, '_>) -> io::Result<(i64, i64)> {
                 "sparse files in the posix format are not supported; use --format=gnu",
             ));
         }
-        if let (Ok("mtime"), Ok(value)) = (record.key(), record.value()) {
-            time = parse_pax_time(value).unwrap_or(time);
+        if record.key_bytes() == b"mtime"
+            && let Some((seconds, nanos)) = pax_time::parse(record.value_bytes())
+        {
+            time = (seconds, nanos.into());
         }
     }
     Ok(time)
-}
-
-/// Parses a time such as `1.5` or `-1.5` into seconds and nanoseconds. The seconds are rounded down, so the nanoseconds
-/// are never negative.
-fn parse_pax_time(text: &str) -> Option<(i64, i64)> {
-    let (whole, fraction) = text.split_once('.').unwrap_or((text, ""));
-    let seconds: i64 = whole.parse().ok()?;
-    let nanos = i64::from(format!("{fraction:0<9.9}").parse::<u32>().ok()?);
-    if text.starts_with('-') && nanos > 0 {
-        return Some((seconds.checked_sub(1)?, 1_000_000_000 - nanos));
-    }
-    Some((seconds, nanos))
 }
 
 fn local_name(call: &Tar, stored: &[u8], subject: Subject) -> io::Result<PathBuf> {
@@ -176,11 +166,4 @@ fn local_name(call: &Tar, stored: &[u8], subject: Subject) -> io::Result<PathBuf
         name = relative(relative(name).splitn(2, |byte| *byte == b'/').nth(1).unwrap_or_default());
     }
     Ok(as_path(name).to_owned())
-}
-
-#[test]
-fn a_time_before_1970_is_rounded_down_and_must_fit() {
-    assert_eq!(parse_pax_time("1.25"), Some((1, 250_000_000)));
-    assert_eq!(parse_pax_time("-1.25"), Some((-2, 750_000_000)));
-    assert_eq!(parse_pax_time(&format!("{}.5", i64::MIN)), None);
 }
