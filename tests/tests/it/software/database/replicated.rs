@@ -9,7 +9,7 @@ use anyhow::{Context as _, Result, ensure};
 use serde_json::{Value, json};
 
 use super::operator::{KVD_PORT, move_leader};
-use super::stack::{self, DIRECT_PORT, PROXY_PORT, query};
+use super::stack::{self, DIRECT_PORT, PROXY_PORT, query, query_through};
 use super::{Load, Report};
 use crate::software::{Machines, NODES, Site, until};
 
@@ -69,7 +69,7 @@ fn no_committed_row_is_lost_on_a_replicated_volume() -> Result<()> {
         std::thread::sleep(Duration::from_millis(round.wrapping_mul(2_654_435_761) % 3000));
         let began = Instant::now();
         let name = format!("{fault:?} of the {}", ["primary", "secondary"][copy]);
-        let pause = inject(&site, &mut load, fault, &machines[copy], &machines[1])
+        let pause = inject(&site, &mut load, fault, &machines[copy], &machines)
             .with_context(|| format!("{name}\n{}", stack::logs(&site)))?;
         println!("{name}: {pause:.1?} without writes, over after {:.0?}", began.elapsed());
     }
@@ -85,7 +85,7 @@ fn inject(
     load: &mut Load,
     fault: Fault,
     machine: &str,
-    secondary: &str,
+    [primary, secondary]: &[String; 2],
 ) -> Result<Duration> {
     let cluster = &site.cluster;
     let mut during = |begun: Result<()>, end: &dyn Fn() -> Result<()>| {
@@ -134,9 +134,10 @@ fn inject(
         }
         Fault::PowerCutDuringResynchronisation => {
             cluster.pull_the_plug(secondary)?;
-            query(
+            query_through(
                 site,
-                "drop table if exists bulk; create table bulk as select repeat('x', 1000) from generate_series(1, 40000)",
+                primary,
+                "drop table if exists bulk; create table bulk as select repeat('x', 1000) from generate_series(1, 20000)",
             )?;
             std::thread::scope(|scope| {
                 let start = scope.spawn(|| site.power_on(secondary));
@@ -154,7 +155,7 @@ pub(super) fn deploy(site: &Machines) -> Result<()> {
     stack::create_tls_secret(site)?;
     let flags = format!(
         "-p {PROXY_PORT}:5432 -p {DIRECT_PORT}:5432 \
-         --mount src=data,dst=/var/lib/postgresql,volume-label=rmachine.copies=2,volume-label=rmachine.size=400M"
+         --mount src=data,dst=/var/lib/postgresql,volume-label=rmachine.copies=2,volume-label=rmachine.size=256M"
     );
     create_server(site, "db_postgres", &flags)?;
     query(site, "create table if not exists rows (id text primary key)").map(drop)

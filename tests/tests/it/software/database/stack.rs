@@ -104,9 +104,14 @@ pub(super) fn in_member(site: &dyn Site, node: &str, command: &str) -> Result<St
 
 /// Repeats a statement through the proxy until it succeeds.
 pub(super) fn query(site: &dyn Site, sql: &str) -> Result<String> {
+    query_through(site, NODES[0], sql)
+}
+
+/// Runs a [`query`] through the published port of a given node.
+pub(super) fn query_through(site: &dyn Site, node: &str, sql: &str) -> Result<String> {
     let mut command = client(site)?;
     let mut output = String::new();
-    command.args(["query", &site.endpoint(NODES[0], PROXY_PORT)?.to_string(), sql]);
+    command.args(["query", &site.endpoint(node, PROXY_PORT)?.to_string(), sql]);
     WAIT.try_until(sql, || ran(&mut command)?.stdout_if_ok("the query").map(|it| output = it))
         .with_context(|| logs(site))?;
     Ok(output.trim_end().to_owned())
