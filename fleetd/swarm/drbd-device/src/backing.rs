@@ -9,7 +9,7 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
 use hostos_stage1::loopdev;
-use rustix::fs::{FallocateFlags, fallocate, statvfs};
+use rustix::fs::{FallocateFlags, IFlags, fallocate, ioctl_getflags, ioctl_setflags, statvfs};
 
 use crate::{Error, failed_to, ioctl};
 
@@ -79,6 +79,17 @@ pub fn flush(copy: &Path) -> Result<(), Error> {
 /// Returns the files with a copy's data and metadata.
 pub(crate) fn files(copy: &Path) -> [PathBuf; 2] {
     ["data", "metadata"].map(|name| copy.join(name))
+}
+
+/// Makes each write to a file complete only when it is on the disk, so that its users need no flushes. The flag of the
+/// inode does that, because a loop device with direct I/O ignores `O_SYNC`.
+pub(crate) fn make_synchronous(file: &Path) -> io::Result<()> {
+    let opened = File::open(file)?;
+    let flags = ioctl_getflags(&opened)?;
+    if !flags.contains(IFlags::SYNC) {
+        ioctl_setflags(&opened, flags | IFlags::SYNC)?;
+    }
+    Ok(())
 }
 
 /// Returns the file's loop device, which is created if there is none.

@@ -9,8 +9,10 @@ use std::os::fd::{AsRawFd, OwnedFd};
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
+use replication_core::MOUNT_OPTION;
 use rustix::mount::{
-    FsMountFlags, FsOpenFlags, MountAttrFlags, fsconfig_create, fsconfig_set_string, fsmount, fsopen,
+    FsMountFlags, FsOpenFlags, MountAttrFlags, fsconfig_create, fsconfig_set_flag, fsconfig_set_string,
+    fsmount, fsopen,
 };
 
 use crate::{Error, failed_to, ioctl};
@@ -24,6 +26,7 @@ impl Mount {
         let mount = || {
             let context = fsopen("ext4", FsOpenFlags::FSOPEN_CLOEXEC)?;
             fsconfig_set_string(&context, "source", device)?;
+            fsconfig_set_flag(&context, MOUNT_OPTION)?;
             fsconfig_create(&context)?;
             let attributes = MountAttrFlags::MOUNT_ATTR_NODEV | MountAttrFlags::MOUNT_ATTR_NOSUID;
             fsmount(&context, FsMountFlags::FSMOUNT_CLOEXEC, attributes)

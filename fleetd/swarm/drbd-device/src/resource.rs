@@ -13,9 +13,10 @@ const FIRST_PORT: u16 = 7800;
 /// The exit code of `drbdsetup` for a resource or device that does not exist.
 const UNKNOWN: i32 = 10;
 /// With this fencing policy, a primary that loses its peer suspends all writes. The rest tunes a resynchronisation to
-/// use an idle link fully, and to yield to the volume's users.
-const DISK_OPTIONS: &str = "--fencing=resource-and-stonith --on-io-error=detach --c-fill-target=2M --c-min-rate=4M \
-                            --c-max-rate=1G --resync-rate=32M";
+/// use an idle link fully, and to yield to the volume's users. Their writes queue behind the blocks that are in flight, so
+/// the fill target is small, and so is the rate with which a resynchronisation begins.
+const DISK_OPTIONS: &str = "--fencing=resource-and-stonith --on-io-error=detach --c-fill-target=512K --c-min-rate=4M \
+                            --c-max-rate=1G --resync-rate=1M";
 /// A silent peer is given up after six seconds at most: an interval of three seconds, and a timeout of 30 tenths.
 const NET_OPTIONS: &str = "--protocol=C --ping-int=3 --ping-timeout=30 --connect-int=2 --max-buffers=4096";
 
@@ -71,6 +72,9 @@ impl Resource {
         // After a crash, this marks the blocks that were being written as out of sync.
         self.change_metadata(copy, "apply-al").await?;
         let [data, metadata] = backing::files(copy);
+        // The filesystem sends no flushes: see `replication_core::MOUNT_OPTION`.
+        backing::make_synchronous(&data)
+            .map_err(failed_to(format!("make {} synchronous", data.display())))?;
         let disks = [bind(&data)?, bind(&metadata)?].join(" ");
         run(&format!("drbdsetup new-resource {name}")).await?;
         run(&format!("drbdsetup new-minor {name} {minor} 0")).await?;

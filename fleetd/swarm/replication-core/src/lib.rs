@@ -39,6 +39,6 @@ pub mod status;
 mod summary;
 
 pub use cluster::{Cluster, Machine};
-pub use record::{DEVICES, Destination, Endpoint, Member, Phase, Record, Source};
+pub use record::{DEVICES, Destination, Endpoint, MOUNT_OPTION, Member, Phase, Record, Source};
 pub use report::{Device, Disk, Link, Report, Reports};
 pub use summary::{CopySummary, Summary};

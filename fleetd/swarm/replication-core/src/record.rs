@@ -14,6 +14,9 @@ use swarm_api::volumes::{Mark, Origin, Volume};
 
 /// The directory in which the primary's machine has a link to each writable device, named after its volume.
 pub const DEVICES: &str = "/run/replicated-volumes/by-name";
+/// The option with which a volume's ext4 is mounted. It then sends no flushes, because DRBD 8.4 never completes an empty
+/// flush that was under way when it suspended the device. Instead, each copy's file takes its writes synchronously.
+pub const MOUNT_OPTION: &str = "nobarrier";
 
 /// Says where a volume's copies are, and which of them are current.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]

@@ -8,9 +8,11 @@ use system_tests::eventually;
 use super::{MACHINES, Shop, TIMEOUT};
 use crate::swarm::encryption::Capture;
 
-/// Prints the flushes that the loop device of a copy's data and the state disk have completed.
-const FLUSHES: &str = "for device in $(dirname $(grep -l /data$ /sys/block/loop*/loop/backing_file))/.. /sys/block/vda; \
-    do set -- $(cat $device/stat); echo ${16}; done";
+/// Prints the flushes that the state disk has completed.
+const FLUSHES: &str = "set -- $(cat /sys/block/vda/stat); echo ${16}";
+/// Syncs a file that has no changes 60,000 times. With barriers, each call would send an empty flush to DRBD.
+const KEEP_SYNCING: &str = "touch /data/idle; sync; for copy in 1 2 3; do \
+    (for round in $(seq 20); do sync $(yes /data/idle | head -n 1000); done) </dev/null >/dev/null 2>&1 & done";
 
 #[test]
 fn no_acknowledged_write_is_lost_with_either_machine() -> Result<()> {
@@ -45,6 +47,8 @@ fn no_acknowledged_write_is_lost_with_either_machine() -> Result<()> {
     ensure!(shop.mirrored()? == [first.as_str(), &second]);
     ensure!(boot_id()? != boot, "the deposed primary was not reset");
 
+    // DRBD would never complete a flush that is under way when it loses its peer, and could then not connect again.
+    shop.in_task(KEEP_SYNCING)?;
     cluster.pull_the_plug(&second)?;
     shop.serves("a power cut of the secondary")?;
     here.rmachine(&["start", &second])?;
@@ -71,6 +75,6 @@ fn flushes_reach_both_disks(shop: &Shop, machines: [&str; 2]) -> Result<()> {
     let rows = shop.acknowledged()?.len() - first - 2;
     let flushes = Vec::from_iter(counts()?.into_iter().zip(before).map(|(after, before)| after - before));
     eprintln!("{rows} rows caused {flushes:?} flushes");
-    ensure!(flushes.len() == 4 && flushes.iter().all(|count| *count >= rows), "{flushes:?} for {rows} rows");
+    ensure!(flushes.len() == 2 && flushes.iter().all(|count| *count >= rows), "{flushes:?} for {rows} rows");
     Ok(())
 }

@@ -1,6 +1,6 @@
 //! Finds the replicated volumes in a service's spec, and refuses what such a volume cannot do.
 
-use replication_core::{DEVICES, labels};
+use replication_core::{DEVICES, MOUNT_OPTION, labels};
 use swarm_api::volumes::SHARED_LABEL;
 use swarm_api::{ContainerSpec, Driver, Labels, Mount, MountType, ServiceSpec, TaskSpec};
 
@@ -62,7 +62,8 @@ pub(crate) fn drop_size(mount: &mut Mount) {
 pub(crate) fn use_devices(container: &mut ContainerSpec) {
     for mount in container.mounts.iter_mut().filter(|mount| is_replicated(mount)) {
         let device = format!("{DEVICES}/{}", mount.source);
-        let options = Labels::from([("type".to_owned(), "ext4".to_owned()), ("device".to_owned(), device)]);
+        let options = [("type", "ext4"), ("device", &device), ("o", MOUNT_OPTION)];
+        let options = Labels::from(options.map(|(key, value)| (key.to_owned(), value.to_owned())));
         let volume = mount.volume_options.get_or_insert_default();
         volume.driver_config = Some(Driver { name: "local".into(), options });
         // The engine's entry can outlive the volume, and must not make a later namesake a replicated one.
