@@ -47,10 +47,23 @@ impl Node {
         if !is_open_on(&record, self.machine()) {
             return Err(unavailable(format!("volume {} is switching to its other copy", record.name)));
         }
-        let device = Path::new(DEVICES).join(&record.name);
+        let device = device_of(&record);
+        if !device.exists() {
+            return Err(unavailable(format!("the copies of volume {} are not ready yet", record.name)));
+        }
         let mount = tokio::task::spawn_blocking(move || Mount::of(&device)).await.map_err(unavailable)?;
         let mount = mount.map_err(|error| unavailable(with_causes(&error)))?;
         Ok(Directory { path: mount.root(), mount: Some(mount) })
+    }
+
+    /// Returns whether a replicated volume cannot be opened here yet. The record names the primary before that machine
+    /// has promoted its copy.
+    pub(super) async fn awaits_device(&self, volume: &Volume) -> bool {
+        if !drbd_device::is_available() {
+            return false;
+        }
+        let record = self.replicated_record(&volume.id).await;
+        record.is_ok_and(|record| record.is_some_and(|it| !device_of(&it).exists()))
     }
 
     /// Reads from a quorum the record of the copies that have a volume's data, if it is replicated.
@@ -83,6 +96,10 @@ impl Primaries {
         let own = self.records.values().filter(|record| is_open_on(record, machine));
         own.map(|record| (record.volume.id.clone(), record.as_volume())).collect()
     }
+}
+
+fn device_of(record: &Record) -> PathBuf {
+    Path::new(DEVICES).join(&record.name)
 }
 
 fn is_open_on(record: &Record, machine: &str) -> bool {

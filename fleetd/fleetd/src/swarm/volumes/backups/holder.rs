@@ -165,6 +165,12 @@ impl Node {
         if let Some(reason) = obstacle(&volume) {
             return Err(refusal(format!("the volume {} {reason}", volume.name)));
         }
+        if self.awaits_device(&volume).await {
+            return Err(refusal(format!(
+                "the copies of volume {} are not ready yet; try again",
+                volume.name
+            )));
+        }
         let mut states = self.volume_backups.holder.states.lock().await;
         ensure!(states.is_some(), refusal("its fleetd is still starting; try again"));
         let state = states.get_or_insert_default().entry(id.to_owned()).or_default();
@@ -245,6 +251,10 @@ impl Node {
 
     /// Looks for a volume's backups if they are unknown, and takes one if it is due.
     async fn attend(self: &Arc<Self>, volume: &Volume, plan: &Plan, held: &watch::Receiver<Option<Held>>) {
+        // The next pass tries again. If that takes too long, the backup is reported as late.
+        if self.awaits_device(volume).await {
+            return;
+        }
         let start = now();
         let prepare = async {
             let access = self.open_for_backup(volume).await?;
