@@ -3,7 +3,9 @@
 use std::path::{Path, PathBuf};
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
+use replication_core::labels::{COPIES, SIZE};
 use serde_json::{Value, json};
+use swarm_api::volumes::SHARED_LABEL;
 
 use crate::fields::{self, entries, push, text};
 use crate::paths::{Local, Mount, Mounts, creates_source};
@@ -103,6 +105,10 @@ fn volume(project: &mut Project<'_>, mount: &Mount) -> Value {
     let mut options = json!({ "NoCopy": given["nocopy"] == true, "Subpath": given["subpath"] });
     if !is_external {
         for (label, value) in entries(&definition["labels"]).into_iter().chain(entries(&given["labels"])) {
+            if label.starts_with("rmachine.") && ![COPIES, SIZE, SHARED_LABEL].contains(&label) {
+                let known = format!("a volume takes only {COPIES}, {SIZE} and {SHARED_LABEL}");
+                report.note(&path, format!("the label {label} has no effect: {known}"));
+            }
             options["Labels"][label] = literal(&text(value), &path, report).into();
         }
         options["Labels"][NAMESPACE_LABEL] = project.deployment.name.as_str().into();

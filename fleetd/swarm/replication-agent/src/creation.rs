@@ -10,8 +10,8 @@ use drbd_device::{Error, Resource, backing, failed_to, filesystem};
 use engine_client::{ContainerSummary, Request};
 use engine_node_api::volumes::{Change, Mark};
 use replication_core::agent::Content;
-use replication_core::{Record, Source};
-use volume_copy::{Mirror, Progress};
+use replication_core::{Record, Source, labels};
+use volume_copy::{CopyError, Mirror, Progress};
 
 use crate::files::Files;
 use crate::{Agent, blocking};
@@ -76,10 +76,22 @@ async fn fill(agent: &Agent, record: &Record, device: PathBuf) -> Result<(), Err
 
 fn copy_files(from: &Path, to: &Path, progress: &Progress) -> io::Result<()> {
     let mut mirror = Mirror::new(to);
-    if mirror.update_from(from, progress).map_err(io::Error::other)?.unsettled != 0 {
+    if mirror.update_from(from, progress).map_err(explain)?.unsettled != 0 {
         return Err(io::Error::other("they change although its services have stopped"));
     }
     mirror.sync().map_err(io::Error::other)
+}
+
+/// Words an error of the copy. Its remedies for a full disk do not apply, because the disk is the new volume.
+fn explain(error: CopyError) -> io::Error {
+    let lack = match error {
+        CopyError::NoSpace { missing_bytes } => {
+            format!("they need {}M more", missing_bytes.div_ceil(1 << 20))
+        }
+        CopyError::DiskFull { .. } => "they do not fit".to_owned(),
+        other => return io::Error::other(other),
+    };
+    io::Error::other(format!("{lack}; raise the label {}, or remove the labels", labels::SIZE))
 }
 
 /// Returns the directory of the local volume. Fails while a container runs on it, since the leader stops only tasks.

@@ -18,6 +18,9 @@ pub struct Summary {
     pub size: u64,
     /// The names of the services that mount the volume.
     pub users: BTreeSet<String>,
+    /// The services that have asked for the copies. If one of them mounts the volume without the labels, and no service
+    /// has them, it becomes a local volume.
+    pub askers: BTreeSet<String>,
     /// The primary, and then the secondary.
     pub copies: Vec<CopySummary>,
     /// Why tasks cannot start, as a predicate of the volume. It is empty if they can.
@@ -75,6 +78,7 @@ impl Summary {
             name: record.name.clone(),
             size: record.size,
             users: record.volume.users.clone(),
+            askers: record.askers.clone(),
             copies: vec![describe(&record.primary), describe(&record.secondary)],
             wait: status::wait(view).map(|wait| wait.to_string()).unwrap_or_default(),
             is_redundant: record.phase == Phase::Mirrored

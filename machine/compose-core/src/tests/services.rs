@@ -149,3 +149,16 @@ fn a_restart_policy_may_have_the_values_of_restart() {
         assert_eq!(service(&deployment, "web").spec["TaskTemplate"]["RestartPolicy"]["Condition"], expected);
     }
 }
+
+#[test]
+fn a_volumes_label_that_has_no_effect_is_named() {
+    let labels = json!({ "rmachine.replicas": "2", "rmachine.shared": "true", "team": "shop" });
+    let services =
+        json!({ "db": { "volumes": [{ "type": "volume", "source": "data", "target": "/data" }] } });
+    let model = json!({ "services": services, "volumes": { "data": { "labels": labels } } });
+    let notes = attempt(model, &[]).unwrap().notes;
+    let notes = Vec::from_iter(notes.iter().filter(|note| note.path == "volumes.data"));
+    assert!(
+        matches!(notes[..], [note] if note.text.starts_with("the label rmachine.replicas has no effect"))
+    );
+}

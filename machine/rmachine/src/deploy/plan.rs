@@ -108,6 +108,10 @@ impl Action {
 
 fn action(wanted: &Service, stack: &str, observed: &Observed) -> Action {
     let Some(deployed) = observed.service(stack, &wanted.name) else { return Action::Create };
+    if normalised(&wanted.spec).is_err() && normalised(&deployed["Spec"]).is_ok() {
+        // The plan's problems say what is wrong. A comparison would list the defaults that the spec lacks.
+        return Action::Update(Vec::new());
+    }
     let new = comparable(&wanted.spec, observed);
     let old = comparable(&deployed["Spec"], observed);
     let differences: Vec<String> =
@@ -284,6 +288,14 @@ pub(super) mod tests {
             action_for(shop(json!({ "Mode": { "Global": {} } })), &observed),
             Action::Replace(_)
         ));
+    }
+
+    #[test]
+    fn an_invalid_spec_is_not_said_to_remove_defaults() {
+        let mount = json!({ "Type": "volume", "Source": "data", "Target": "/data",
+            "VolumeOptions": { "Labels": { "rmachine.copies": "3" } } });
+        let invalid = shop(json!({ "TaskTemplate": { "ContainerSpec": { "Mounts": [mount] } } }));
+        assert_eq!(action_for(invalid, &deployed(&shop(replicas(1)))), Action::Update(Vec::new()));
     }
 
     #[test]

@@ -1,6 +1,7 @@
 //! Gathers what [`super::forecast`] needs to say what a deployment does to volumes.
 
 use std::collections::BTreeSet;
+use std::slice;
 
 use compose_core::Deployment;
 use machine_cluster::cluster;
@@ -8,7 +9,8 @@ use machine_control::context::Context;
 use machine_control::failure::{self, Failure};
 use machine_control::machine::Machine;
 use machine_types::MachineName;
-use swarm_api::volumes::Volume;
+use replication_core::labels::SIZE;
+use swarm_api::volumes::{Volume, VolumeStatus};
 use volume_health::Listing;
 
 use super::forecast::{Change, Effect};
@@ -16,7 +18,7 @@ use super::observed::Observed;
 use super::plan::Plan;
 use super::swarm::Swarm;
 use crate::manager::Manager;
-use crate::volumes::Volumes;
+use crate::volumes::{self, Volumes};
 
 pub(super) fn effects(
     swarm: &Swarm<'_>,
@@ -29,8 +31,10 @@ pub(super) fn effects(
     change.deploy(deployment);
     let leaving = if prune { &mut change.replaced } else { &mut change.surplus };
     leaving.extend(plan.surplus.iter().cloned());
-    let listing = Volumes::of(swarm.context, swarm.cluster)?.list_if_supported()?.unwrap_or_default();
-    check_copies(deployment, &listing)?;
+    let volumes = Volumes::of(swarm.context, swarm.cluster)?;
+    let listing = volumes.list_if_supported()?.unwrap_or_default();
+    check_copies(&volumes, &listing, &change)?;
+    change.observe_copies(&listing.replicated);
     let records = Vec::from_iter(listing.volumes.into_iter().map(|status| status.volume));
     change.observe(&observed.services, &records);
     let mut existing = BTreeSet::new();
@@ -47,17 +51,21 @@ pub(super) fn effects(
     Ok(effects)
 }
 
-/// Fails if the cluster cannot provide a replicated volume, or its new size.
-fn check_copies(deployment: &Deployment, listing: &Listing) -> Result<(), Failure> {
-    let specs = deployment.services.iter().map(|service| &service.spec["TaskTemplate"]["ContainerSpec"]);
-    for mount in specs.filter_map(|container| container["Mounts"].as_array()).flatten() {
-        let labels = serde_json::from_value(mount["VolumeOptions"]["Labels"].clone()).unwrap_or_default();
-        // The check of the spec reports labels that are not valid.
-        if let Ok(Some(size)) = replication_core::labels::size(&labels)
-            && let Some(objection) =
-                listing.objection_to_copies(mount["Source"].as_str().unwrap_or_default(), size)
-        {
+/// Fails if the cluster cannot provide a replicated volume or its new size, or if a conversion could not succeed.
+pub(crate) fn check_copies(volumes: &Volumes<'_>, listing: &Listing, change: &Change) -> Result<(), Failure> {
+    for (name, size) in change.replicated_sizes() {
+        if let Some(objection) = listing.objection_to_copies(name, size) {
             return Err(Failure::new(objection).hint("nothing was changed"));
+        }
+        let is_local = |it: &&VolumeStatus| it.volume.name == name && listing.copies_of(&it.volume).is_none();
+        let Some(local) = listing.volumes.iter().find(is_local) else { continue };
+        if let Some(used) = volumes.sizes(slice::from_ref(local))?.into_values().find(|used| *used > size) {
+            let reason = format!(
+                "volume {name} has {} of files, which do not fit into {}M",
+                volumes::size(used),
+                size >> 20
+            );
+            return Err(Failure::new(reason).hint(format!("raise its label {SIZE}; nothing was changed")));
         }
     }
     Ok(())

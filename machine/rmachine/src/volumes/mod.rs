@@ -7,6 +7,8 @@ pub(crate) mod lost;
 pub(crate) mod select;
 pub(crate) mod watch;
 
+use std::collections::BTreeMap;
+use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, SystemTime};
 
 use http::Method;
@@ -14,12 +16,16 @@ use machine_cluster::kv::Kv;
 use machine_cluster::{cluster, joined};
 use machine_control::context::Context;
 use machine_control::failure::Failure;
+use machine_control::machine::Machine;
+use machine_control::tasks::try_each;
 use machine_types::MachineName;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use swarm_api::Timestamp;
-use swarm_api::volumes::{Backup, MoveRequest, RestoreRequest, SavedVolume, Volume, VolumeStatus};
+use swarm_api::volumes::{Backup, Condition, MoveRequest, RestoreRequest, SavedVolume, Volume, VolumeStatus};
 use volume_health::Listing;
+
+use crate::manager::Manager;
 
 const READ_TIMEOUT: Duration = Duration::from_secs(10);
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -65,6 +71,34 @@ impl<'a> Volumes<'a> {
     /// Returns the volume with this id, if it has a record.
     pub(crate) fn find(&self, id: &str) -> Result<Option<VolumeStatus>, Failure> {
         Ok(self.list()?.volumes.into_iter().find(|status| status.volume.id == id))
+    }
+
+    /// Has the engines measure these volumes, and returns the sizes by id. A machine that does not answer only causes a
+    /// warning.
+    pub(crate) fn sizes(&self, volumes: &[VolumeStatus]) -> Result<BTreeMap<String, u64>, Failure> {
+        let context = self.context;
+        let sizes = Mutex::new(BTreeMap::new());
+        try_each(&self.machines()?, |(name, id)| {
+            let is_here = |status: &&VolumeStatus| {
+                status.condition == Condition::Available && is_same_machine(&status.volume.machine, id)
+            };
+            let here = Vec::from_iter(volumes.iter().filter(is_here).map(|status| &status.volume));
+            if here.is_empty() {
+                return Ok(());
+            }
+            match Machine::load(context, name).and_then(Manager::at).and_then(|engine| engine.volume_sizes())
+            {
+                Ok(by_name) => {
+                    let known = here
+                        .iter()
+                        .filter_map(|volume| Some((volume.id.clone(), *by_name.get(&volume.name)?)));
+                    sizes.lock().unwrap_or_else(PoisonError::into_inner).extend(known);
+                }
+                Err(failure) => eprintln!("warning: the sizes on `{name}` are unknown: {}", failure.message),
+            }
+            Ok(())
+        })?;
+        Ok(sizes.into_inner().unwrap_or_else(PoisonError::into_inner))
     }
 
     /// Starts a move, and returns the volumes that take part. If `to` is empty, a manager chooses the machine.

@@ -10,7 +10,8 @@ use serde_json::Value;
 use super::{Run, stacks};
 use crate::deploy::forecast::{self, Change, Effect};
 use crate::deploy::swarm::stack_of;
-use crate::deploy::volumes::{anonymous_of, existing_volumes, records};
+use crate::deploy::volumes::{anonymous_of, check_copies, existing_volumes};
+use crate::volumes::Volumes;
 use crate::volumes::departure::{self, Action, Request};
 
 /// What a plan does to volumes.
@@ -89,8 +90,18 @@ fn effects(run: &Run<'_>, plan: &Plan, observed: &Observed) -> Result<BTreeSet<E
     }
     let has_swarm = observed.serving > 0;
     let services = if has_swarm { stacks::manager(run)?.list("/services")? } else { Vec::new() };
-    let records = if has_swarm { records(run.context, run.cluster)? } else { Vec::new() };
     let mut change = change(run, plan, &services);
+    let mut records = Vec::new();
+    if has_swarm {
+        let volumes = Volumes::of(run.context, run.cluster)?;
+        let listing = volumes.list_if_supported()?.unwrap_or_default();
+        // Steps that change machines may provide what a replicated volume lacks now. The managers then check it.
+        if plan.steps.iter().all(|step| matches!(step, Step::Add(..) | Step::Update(..) | Step::Delete(..))) {
+            check_copies(&volumes, &listing, &change)?;
+        }
+        change.observe_copies(&listing.replicated);
+        records.extend(listing.volumes.into_iter().map(|status| status.volume));
+    }
     change.observe(&services, &records);
     let mut existing = BTreeSet::new();
     if has_swarm && change.new_uses().next().is_some() {

@@ -1,12 +1,7 @@
 //! `rmachine volume ls`: prints the managers' records, with the sizes that the machines' engines measure.
 
-use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
-
 use clap::Args;
 use machine_control::failure::Failure;
-use machine_control::machine::Machine;
-use machine_control::tasks::try_each;
 use replication_core::{CopySummary, Summary};
 use serde_json::{Value, json};
 use swarm_api::Timestamp;
@@ -14,9 +9,8 @@ use swarm_api::volumes::{Condition, Phase, VolumeStatus};
 use volume_health::Listing;
 
 use crate::commands::format::Format;
-use crate::manager::Manager;
 use crate::table::align;
-use crate::volumes::{self, Volumes, is_same_machine};
+use crate::volumes::{self, Volumes};
 
 /// Flags of `volume ls`.
 #[derive(Debug, Args)]
@@ -26,7 +20,7 @@ pub(super) struct List {
 }
 
 pub(super) fn run(volumes: &Volumes<'_>, listing: &Listing, args: &List) -> Result<(), Failure> {
-    let sizes = sizes(volumes, listing)?;
+    let sizes = volumes.sizes(&listing.volumes)?;
     let size = |VolumeStatus { volume, .. }: &VolumeStatus| match (
         listing.copies_of(volume),
         volume.persistent_volume(),
@@ -104,29 +98,4 @@ fn state(status: &VolumeStatus) -> &'static str {
         (None, Condition::MachineRemoved) => "lost",
         (None, _) => "unreachable",
     }
-}
-
-/// Returns the volumes' sizes by id. A machine that does not answer only causes a warning.
-fn sizes(volumes: &Volumes<'_>, listing: &Listing) -> Result<BTreeMap<String, u64>, Failure> {
-    let context = volumes.context;
-    let sizes = Mutex::new(BTreeMap::new());
-    try_each(&volumes.machines()?, |(name, id)| {
-        let is_here = |status: &&VolumeStatus| {
-            status.condition == Condition::Available && is_same_machine(&status.volume.machine, id)
-        };
-        let here = Vec::from_iter(listing.volumes.iter().filter(is_here).map(|status| &status.volume));
-        if here.is_empty() {
-            return Ok(());
-        }
-        match Machine::load(context, name).and_then(Manager::at).and_then(|engine| engine.volume_sizes()) {
-            Ok(by_name) => {
-                let known =
-                    here.iter().filter_map(|volume| Some((volume.id.clone(), *by_name.get(&volume.name)?)));
-                sizes.lock().unwrap_or_else(PoisonError::into_inner).extend(known);
-            }
-            Err(failure) => eprintln!("warning: the sizes on `{name}` are not shown: {}", failure.message),
-        }
-        Ok(())
-    })?;
-    Ok(sizes.into_inner().unwrap_or_else(PoisonError::into_inner))
 }

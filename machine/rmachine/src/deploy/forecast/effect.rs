@@ -81,6 +81,18 @@ pub(crate) enum Effect {
         service: String,
         count: u64,
     },
+    /// A local volume becomes a replicated one.
+    GainsCopy {
+        volume: String,
+    },
+    /// A replicated volume becomes a local one.
+    LosesCopy {
+        volume: String,
+    },
+    /// A replicated volume gets a larger size while it has only one current copy.
+    GrowsLater {
+        volume: String,
+    },
     /// An external volume does not exist.
     IsAbsent {
         volume: String,
@@ -142,6 +154,15 @@ impl Effect {
                     "{volume} is written by {count} replicas of {service}; if it holds a VOLUME of their image, only one starts \
                      without the label {SHARED_LABEL}=true"
                 )
+            }
+            Self::GainsCopy { volume } => {
+                format!("{volume} becomes replicated, and its services stop until both copies have its files")
+            }
+            Self::LosesCopy { volume } => {
+                format!("{volume} becomes a local volume, and no longer survives the loss of its machine")
+            }
+            Self::GrowsLater { volume } => {
+                format!("{volume} keeps its size until both copies are current again")
             }
             Self::IsAbsent { volume } => format!("{volume} is external, but does not exist"),
             Self::GetsTwoWriters { volume, new, former } => {

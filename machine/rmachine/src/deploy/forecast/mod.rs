@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use compose_core::{Deployment, NAMESPACE_LABEL};
 pub(crate) use effect::Effect;
+use replication_core::{Summary, labels};
 use serde_json::Value;
 use swarm_api::images::repository;
 use swarm_api::volumes::{SHARED_LABEL, Volume, is_local_type};
@@ -41,6 +42,8 @@ pub(crate) struct Use {
     is_spread: bool,
     /// Whether the service has tasks on several machines, each with its own volume of this name.
     is_per_machine: bool,
+    /// The size of the replicated volume that the mount's labels ask for.
+    replicated_size: Option<u64>,
 }
 
 /// The uses of volumes before and after a plan.
@@ -56,6 +59,8 @@ pub(crate) struct Change {
     covered: BTreeSet<(String, String)>,
     /// The machines that have a volume, by its name.
     machines: BTreeMap<String, BTreeSet<String>>,
+    /// The copies of the replicated volumes.
+    replicated: Vec<Summary>,
     /// The uses by the services that the plan deploys.
     deployed: Vec<Use>,
     /// The services that the plan deploys, each with every path at which it mounts something other than a named volume.
@@ -95,7 +100,10 @@ pub(crate) fn uses(spec: &Value) -> Vec<Use> {
         let is_harmless = mount["ReadOnly"] == true
             || volume.contains(".Task.")
             || [options, spec].iter().any(|it| it["Labels"][SHARED_LABEL] == "true");
+        let own_labels = serde_json::from_value(options["Labels"].clone()).unwrap_or_default();
         Use {
+            // The check of the spec reports labels that are not valid.
+            replicated_size: labels::size(&own_labels).ok().flatten(),
             writers: if is_harmless { 0 } else { replicas.unwrap_or(1) },
             service: text(&spec["Name"]),
             stack: text(&spec["Labels"][NAMESPACE_LABEL]),
@@ -179,6 +187,11 @@ impl Change {
         }
     }
 
+    /// Adds the swarm's replicated volumes.
+    pub(crate) fn observe_copies(&mut self, replicated: &[Summary]) {
+        self.replicated.extend_from_slice(replicated);
+    }
+
     /// Returns whether a service already mounts something else in the place of its anonymous volume.
     fn is_covered(&self, anonymous: &Use) -> bool {
         let Some(spec) = self.services.get(&anonymous.service) else { return true };
@@ -214,6 +227,11 @@ impl Change {
     /// Returns the deployed uses of volumes that no service mounts yet. Only the machines know whether these exist.
     pub(crate) fn new_uses(&self) -> impl Iterator<Item = &Use> {
         self.deployed.iter().filter(|new| self.present.iter().all(|old| old.volume != new.volume))
+    }
+
+    /// Returns the replicated volumes that the deployed services ask for, each with its size.
+    pub(crate) fn replicated_sizes(&self) -> BTreeSet<(&str, u64)> {
+        self.deployed.iter().filter_map(|new| Some((new.volume.as_str(), new.replicated_size?))).collect()
     }
 
     /// Returns the effects. `existing` has the names of the volumes that the cluster and its machines have.
@@ -276,12 +294,33 @@ impl Change {
         for new in self.deployed.iter().filter(|new| new.has_local_data) {
             effects.extend(self.changes_of_use(new));
             effects.extend(self.spreading(new));
+            effects.extend(self.change_of_copies(&new.volume));
         }
         for old in self.present.iter().filter(|old| old.has_local_data && self.is_dropped(old)) {
             let Use { volume, service, target: path, .. } = old.clone();
             effects.insert(Effect::IsDropped { volume, service, path });
         }
         effects
+    }
+
+    /// Returns what happens to the copies of a volume that a deployed service mounts.
+    fn change_of_copies(&self, volume: &str) -> Option<Effect> {
+        let kept = self.present.iter().filter(|old| !self.replaced.contains(&old.service));
+        let users = Vec::from_iter(kept.chain(&self.deployed).filter(|it| it.volume == volume));
+        let size = users.iter().filter_map(|it| it.replicated_size).max();
+        let copies = self.replicated.iter().find(|copies| copies.name == volume);
+        let volume = volume.to_owned();
+        match (copies, size) {
+            (None, Some(_)) if self.machines.contains_key(&volume) => Some(Effect::GainsCopy { volume }),
+            (Some(copies), Some(size)) if size > copies.size && !copies.is_redundant => {
+                Some(Effect::GrowsLater { volume })
+            }
+            // A service that has never had the labels uses a volume as it is.
+            (Some(copies), None) if users.iter().any(|it| copies.askers.contains(&it.service)) => {
+                Some(Effect::LosesCopy { volume })
+            }
+            _ => None,
+        }
     }
 
     /// Returns whether a deployed service would miss the data of `old`, with no named volume to take its place.

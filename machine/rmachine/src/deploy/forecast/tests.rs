@@ -248,3 +248,39 @@ fn another_part_of_a_volume_is_named() {
     let lines = Vec::from_iter(forecast(&new, &[&old], &[]).iter().map(Effect::describe));
     assert_eq!(lines, ["shop_data keeps its data, but shop_db no longer has that data at /data"]);
 }
+
+#[test]
+fn conversions_and_delayed_growth_are_announced() {
+    let labelled = |service: &str| {
+        let mut spec = spec(service, "postgres", "shop_data");
+        let own = &mut spec["TaskTemplate"]["ContainerSpec"]["Mounts"][0]["VolumeOptions"]["Labels"];
+        own[labels::COPIES] = "2".into();
+        own[labels::SIZE] = "1G".into();
+        spec
+    };
+    let plain = |service: &str| spec(service, "postgres", "shop_data");
+    // With `askers`, the volume is replicated.
+    let effects = |present: &[Value], askers: Option<&[&str]>, new: Value| {
+        let mut record = Volume::default();
+        record.name = "shop_data".into();
+        let copies = askers.map(|askers| json!({ "name": record.name, "askers": askers, "size": 1 << 30 }));
+        let replaced = BTreeSet::from(["shop_db".to_owned()]);
+        let mut change = Change { deployed: uses(&new), replaced, ..Change::default() };
+        change.observe(&Vec::from_iter(present.iter().map(|spec| json!({ "Spec": spec }))), &[record]);
+        change.observe_copies(copies.map(|it| serde_json::from_value(it).unwrap()).as_slice());
+        Vec::from_iter(change.effects(&BTreeSet::from(["shop_data".to_owned()])))
+    };
+    let gain = [Effect::GainsCopy { volume: "shop_data".into() }];
+    let loss = [Effect::LosesCopy { volume: "shop_data".into() }];
+    let asked = Some(&["shop_db"][..]);
+    assert_eq!(effects(&[plain("shop_db")], None, labelled("shop_db")), gain);
+    assert_eq!(effects(&[labelled("shop_db")], asked, plain("shop_db")), loss);
+    assert_eq!(effects(&[], asked, plain("shop_db")), loss, "after `docker stack rm`");
+    assert_eq!(effects(&[labelled("shop_db")], asked, labelled("shop_db")), []);
+    assert_eq!(effects(&[], asked, labelled("shop_db")), []);
+    assert_eq!(effects(&[plain("shop_db")], Some(&[]), plain("shop_db")), []);
+    assert_eq!(effects(&[labelled("shop_db"), labelled("shop_dump")], asked, plain("shop_db")), []);
+
+    let larger = serde_json::from_str(&labelled("shop_db").to_string().replace("1G", "2G")).unwrap();
+    assert_eq!(effects(&[], asked, larger), [Effect::GrowsLater { volume: "shop_data".into() }]);
+}

@@ -1,6 +1,7 @@
 //! Tests that a volume keeps its data while it is converted, grows, is restored, moves, and is converted back.
 
 use anyhow::{Context as _, Result, ensure};
+use serde_json::json;
 use system_tests::{eventually, ran};
 
 use super::{MACHINES, Shop, TIMEOUT, mount};
@@ -11,11 +12,37 @@ const DESCRIBE: &str = "cd /data && stat -c \"%n %a %u %h\" . own own/* && sha25
 const FILL: &str = "cd /data && mkdir own && head -c 3000000 /dev/urandom >own/file && ln own/file own/link && \
     chown -R 70 . && chmod 750 .";
 
+/// Plans a stack that asks for the volume `data` with copies of this size, and returns the errors.
+fn refused_plan(shop: &Shop, size: &str) -> Result<String> {
+    let here = &shop.cluster.here;
+    let file = here.store().join("compose.yaml");
+    let volume = json!({ "name": "data", "labels": { "rmachine.copies": "2", "rmachine.size": size } });
+    let service = json!({ "image": "localhost:1/app", "volumes": ["data:/data"] });
+    std::fs::write(
+        &file,
+        json!({ "services": { "db": service }, "volumes": { "data": volume } }).to_string(),
+    )?;
+    let client = test_kit::installed("docker-current").context("no docker-current")?.canonicalize()?;
+    std::os::unix::fs::symlink(client.with_file_name("cli-plugins"), here.store().join("cli-plugins"))?;
+    let mut plan = here.command(&["deploy", "--dry-run", "-p", "shop", "-f", &file.to_string_lossy()]);
+    Ok(ran(plan.env("DOCKER_CONFIG", here.store()))?.stderr)
+}
+
 #[test]
 fn a_volume_is_converted_grows_moves_and_is_converted_back() -> Result<()> {
     let mut shop = Shop::with_mount("src=data,dst=/data")?;
     shop.in_task(FILL)?;
+    shop.in_task("yes | head -c 32000000 >/data/own/bulk")?;
     let files = shop.in_task(DESCRIBE)?;
+    let refusal = refused_plan(&shop, "32M")?;
+    ensure!(refusal.contains("do not fit into 32M"), "{refusal}");
+    shop.update(&[&mount("data", "32M")])?;
+    eventually("status says that the volume is too small", TIMEOUT, || {
+        let status = ran(&mut shop.cluster.here.command(&["status", "--cluster", shop.cluster.name]))?;
+        let text = status.stdout + &status.stderr;
+        ensure!(text.contains("raise the label rmachine.size"), "{text}");
+        Ok(())
+    })?;
     shop.update(&[&mount("data", "64M")])?;
     shop.start_client()?;
     shop.serves("the conversion")?;
@@ -71,14 +98,7 @@ fn a_volume_with_labels_of_its_own_is_backed_up_and_restored() -> Result<()> {
     let bucket = Bucket::new()?;
     let shop = Shop::without_service()?;
     let here = &shop.cluster.here;
-    let file = here.store().join("compose.yaml");
-    let stack = "{services: {db: {image: 'localhost:1/app', volumes: ['big:/big']}}, \
-        volumes: {big: {labels: {rmachine.copies: '2', rmachine.size: 4T}}}}";
-    std::fs::write(&file, stack)?;
-    let client = test_kit::installed("docker-current").context("no docker-current")?.canonicalize()?;
-    std::os::unix::fs::symlink(client.with_file_name("cli-plugins"), here.store().join("cli-plugins"))?;
-    let mut plan = here.command(&["deploy", "--dry-run", "-p", "shop", "-f", &file.to_string_lossy()]);
-    let refusal = ran(plan.env("DOCKER_CONFIG", here.store()))?.stderr;
+    let refusal = refused_plan(&shop, "4T")?;
     ensure!(refusal.contains("has too little free space"), "{refusal}");
 
     here.docker(
@@ -112,9 +132,17 @@ fn a_volume_with_labels_of_its_own_is_backed_up_and_restored() -> Result<()> {
     here.rmachine(&["volume", "restore", "-y", "data"])?;
     let [first, second] = shop.mirrored()?;
     ensure!(shop.in_task("cat /data/note")? == "first\nsecond\n");
+    // With this interval, a backup is due as soon as the other machine is named the primary.
+    let mut set = here.command(&["cluster", "backups", "set", "demo", "--every", "10s"]);
+    ran(set.envs(bucket::VARIABLES))?.stdout_if_ok("cluster backups set")?;
+    let count =
+        |text: &str| anyhow::Ok(here.as_root(&second, "journalctl -b -u fleet")?.matches(text).count());
+    let earlier = count("volume backed up")?;
     shop.cluster.pull_the_plug(&first)?;
     eventually("the other copy takes over", TIMEOUT, || shop.primary().is_ok_and(|it| it == second))?;
     ensure!(shop.in_task("cat /data/note")? == "first\nsecond\n");
+    eventually("the backups go on", TIMEOUT, || count("volume backed up").is_ok_and(|it| it > earlier))?;
+    ensure!(count("are not ready yet")? == 0, "a backup has failed because the copy was not open");
     Ok(())
 }
 
