@@ -18,7 +18,7 @@ const SERVERS: [&str; 3] = ["db_postgres", "db_by_hand", "db_local"];
 const TOOL: &str = r#"set -e
     tool() { name=$1; shift; /usr/lib/drbd/ld.so --library-path /usr/lib/drbd /usr/lib/drbd/$name "$@"; }"#;
 /// Attaches a file to DRBD with its defaults. The device's number is above those of replicated volumes.
-const ATTACH: &str = "fallocate -l 400M /var/lib/by-hand; disk=$(losetup -f --show /var/lib/by-hand)
+const ATTACH: &str = "fallocate -l 256M /var/lib/by-hand; disk=$(losetup -f --show /var/lib/by-hand)
     tool drbdmeta 250 v08 $disk internal create-md --force; tool drbdmeta 250 v08 $disk internal apply-al
     tool drbdsetup new-resource hand; tool drbdsetup new-minor hand 250 0
     tool drbdsetup attach 250 $disk $disk internal";

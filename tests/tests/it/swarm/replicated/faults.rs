@@ -62,19 +62,17 @@ fn no_acknowledged_write_is_lost_with_either_machine() -> Result<()> {
     shop.has_rows(&acknowledged)
 }
 
-/// Killing QEMU keeps the host's cache, so no power cut here would reveal a flush that is left out.
-fn flushes_reach_both_disks(shop: &Shop, machines: [&str; 2]) -> Result<()> {
-    let counts = || -> Result<Vec<usize>> {
-        let printed = machines.iter().map(|machine| shop.cluster.here.as_root(machine, FLUSHES));
-        Ok(printed.collect::<Result<String>>()?.lines().map(str::parse).collect::<Result<_, _>>()?)
-    };
+/// Killing QEMU keeps the host's cache, so no power cut here would reveal a flush that is left out. The store flushes the
+/// state disks too, and the machine without a copy shows that this alone does not reach the count.
+fn flushes_reach_both_disks(shop: &Shop, [primary, secondary]: [&str; 2]) -> Result<()> {
+    const SYNCS: usize = 200;
+    let count = |machine| anyhow::Ok(shop.cluster.here.as_root(machine, FLUSHES)?.trim().parse::<usize>()?);
+    let counts = || anyhow::Ok([count(primary)?, count(secondary)?, count(shop.witness)?]);
     let before = counts()?;
-    let first = shop.acknowledged()?.len();
-    shop.serves("counting the flushes")?;
-    // One row may have been under way at either end.
-    let rows = shop.acknowledged()?.len() - first - 2;
-    let flushes = Vec::from_iter(counts()?.into_iter().zip(before).map(|(after, before)| after - before));
-    eprintln!("{rows} rows caused {flushes:?} flushes");
-    ensure!(flushes.len() == 2 && flushes.iter().all(|count| *count >= rows), "{flushes:?} for {rows} rows");
+    shop.in_task(&format!("for row in $(seq {SYNCS}); do echo $row >>/data/burst; sync /data/burst; done"))?;
+    let after = counts()?;
+    let flushes = [0, 1, 2].map(|index| after[index] - before[index]);
+    eprintln!("{SYNCS} syncs caused {flushes:?} flushes");
+    ensure!(flushes.map(|count| count >= SYNCS) == [true, true, false], "{flushes:?} for {SYNCS} syncs");
     Ok(())
 }
