@@ -29,6 +29,10 @@ pub(crate) fn parse(listing: &str) -> Option<Device> {
         {
             Link::Mirroring
         }
+        // Until the copies have exchanged their bitmaps, neither knows how much differs.
+        (Some("Connected"), _) if replication.is_some_and(|it| it == "Off" || it.starts_with("WF")) => {
+            Link::Syncing(0)
+        }
         (Some("Connected"), _) => {
             let size = number("device", "size").max(1);
             let done = size.saturating_sub(number("peer-device", "out-of-sync"));
@@ -68,9 +72,9 @@ exists -
         let device = with(&[]);
         assert!(device.is_primary && !device.is_suspended);
         assert_eq!((device.disk, device.link), (Disk::Consistent, Link::Mirroring));
+        assert_eq!(with(&[("Established", "WFBitMapS")]).link, Link::Syncing(0));
         assert_eq!(with(&[("peer-disk:UpToDate", "peer-disk:Diskless")]).link, Link::Degraded);
         assert_eq!(with(&[(" disk:UpToDate", " disk:Failed")]).link, Link::Degraded);
-        assert_eq!(with(&[("Established", "WFBitMapS")]).link, Link::Syncing(99));
         let syncing = [("peer-disk:UpToDate", "peer-disk:Inconsistent"), ("sync:0", "sync:16886")];
         assert_eq!(with(&syncing).link, Link::Syncing(75));
     }

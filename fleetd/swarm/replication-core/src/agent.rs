@@ -69,6 +69,10 @@ pub fn next_action(record: &Record, machine: &str, own: &Report) -> Option<Actio
         }
         // A copy that was replaced by one on another machine stays until its successor is complete.
         let is_needless = member.is_some() || record.is_removed || record.is_secondary_current;
+        let is_former = record.former.as_ref().is_some_and(|it| it.machine == machine && it.copy == own.copy);
+        if is_former && !is_needless && own.attachment.is_empty() {
+            return Some(Action::Attach);
+        }
         return step_down(record, own).or(can_delete(own, is_needless));
     };
     if own.attachment.is_empty() {

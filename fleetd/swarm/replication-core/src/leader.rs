@@ -68,14 +68,13 @@ fn restore_secondary(view: View<'_>) -> Option<Record> {
     }
     let mut next = record.next();
     if let Some(machine) = moves::newcomer(record) {
-        next.secondary = Member::new(machine, &view.cluster.get(machine)?.hostname, next.generation);
-        return Some(next);
+        let hostname = &view.cluster.get(machine)?.hostname;
+        return Some(record.with_secondary(Member::new(machine, hostname, next.generation)));
     }
     if view.is_gone_for_good(&record.secondary)
         && let Some(spare) = view.spare(next.generation)
     {
-        next.secondary = spare;
-        return Some(next);
+        return Some(record.with_secondary(spare));
     }
     let secondary = view.secondary().filter(|report| report.generation == record.generation)?;
     if !view.is_up(&record.secondary) || secondary.device.is_primary {
@@ -164,6 +163,7 @@ fn follow_link(view: View<'_>) -> Option<Record> {
             next.phase = Phase::Mirrored;
             next.is_secondary_current = true;
             next.is_new = false;
+            next.former = None;
         }
         Phase::Mirrored if should_leave && view.can_hand_over() => next.phase = Phase::Releasing,
         _ => return None,

@@ -10,6 +10,7 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
+use swarm_api::Timestamp;
 use swarm_api::volumes::{Mark, Origin, Volume};
 
 /// The directory in which the primary's machine has a link to each writable device, named after its volume.
@@ -43,8 +44,12 @@ pub struct Record {
     /// The only copy that may be written. It is always current.
     pub primary: Member,
     pub secondary: Member,
+    /// The copy that the secondary has replaced. It stays until the secondary is current, so that an operator can choose it.
+    pub former: Option<Member>,
     /// Whether the secondary has every acknowledged write, as long as it keeps its attachment.
     pub is_secondary_current: bool,
+    /// Since when the secondary has not been current. It is only shown to operators, and no decision depends on it.
+    pub stale_since: Option<Timestamp>,
     /// Whether the volume has never had two copies. No task has used it yet, so it has no data to lose.
     pub is_new: bool,
     /// Whether an operator has removed the volume. The record stays until the machines have deleted their copies.
@@ -163,9 +168,19 @@ impl Record {
         Self { phase: Phase::Alone, is_secondary_current: false, ..self.next() }
     }
 
+    /// Returns the next record, in which a new copy on another machine takes the place of the secondary.
+    pub(crate) fn with_secondary(&self, secondary: Member) -> Self {
+        // If the secondary has a predecessor itself, it has never been complete.
+        let former = self.former.clone().unwrap_or_else(|| self.secondary.clone());
+        let former = (self.has_data() && former.machine != secondary.machine).then_some(former);
+        Self { secondary, former, ..self.next() }
+    }
+
     /// Returns the next record, in which the secondary has become the primary and continues alone.
     pub(crate) fn swapped(&self) -> Self {
-        Self { primary: self.secondary.clone(), secondary: self.primary.clone(), ..self.alone() }
+        let primary = self.secondary.clone();
+        let secondary = self.primary.clone();
+        Self { primary, secondary, stale_since: None, ..self.alone() }
     }
 }
 

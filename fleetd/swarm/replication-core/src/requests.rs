@@ -102,7 +102,9 @@ pub fn check_departure(view: View<'_>, machine: &str) -> Result<(), RequestError
 /// will be lost. The operator must make sure that the other machine does not run, since it may be writing alone.
 pub fn choose_copy(view: View<'_>, machine: &str) -> Result<(Record, String), RequestError> {
     let record = view.record;
-    let (chosen, other) = record.member(machine).zip(record.peer(machine)).ok_or(RequestError::NoCopy)?;
+    let former = record.former.as_ref().filter(|former| former.machine == machine);
+    let chosen = record.member(machine).or(former).ok_or(RequestError::NoCopy)?;
+    let other = record.peer(machine).unwrap_or(&record.primary);
     if !crate::status::wait(view).is_some_and(|wait| wait.allows_choice()) {
         return Err(RequestError::NotWaiting);
     }
@@ -112,11 +114,13 @@ pub fn choose_copy(view: View<'_>, machine: &str) -> Result<(Record, String), Re
     let report = Report::of(view.reports, chosen).filter(is_usable);
     let report = report.ok_or_else(|| RequestError::Unusable(chosen.hostname.clone()))?;
     let mut next = if *chosen == record.primary { record.alone() } else { record.swapped() };
+    next.primary = chosen.clone();
+    next.former = None;
     next.generation = view.latest_generation() + 1;
     next.link = next.generation;
     next.primary.attachment.clone_from(&report.attachment);
     next.secondary.needs_rebuild = true;
-    let extent = if record.phase == Phase::Alone && *other == record.primary {
+    let extent = if former.is_some() || record.phase == Phase::Alone && *other == record.primary {
         format!("Every write since the copy on {} became stale is lost", chosen.hostname)
     } else {
         format!("Any write that reached only {} is lost", other.hostname)

@@ -109,22 +109,25 @@ pub fn expects_handover(view: View<'_>) -> bool {
     is_fit && !view.has_failed(secondary)
 }
 
-/// Returns the state of one of the record's two copies.
+/// Returns the state of one of the record's copies.
 pub fn copy_state(view: View<'_>, member: &Member) -> CopyState {
     let record = view.record;
-    let progress = view.primary().map(|report| report.device.link);
+    let link = view.primary().map(|report| report.device.link);
     if !view.is_up(member) {
         CopyState::Unreachable
     } else if Report::of(view.reports, member).is_some_and(|report| report.device.disk == Disk::Failed) {
         CopyState::Failed
     } else if *member == record.primary || view.can_take_over() {
         CopyState::Current
-    } else if record.phase != Phase::Syncing {
+    } else if *member != record.secondary || !view.is_up(&record.primary) {
         CopyState::Stale
-    } else if let Some(Link::Syncing(percent)) = progress {
-        CopyState::Syncing(percent)
     } else {
-        CopyState::Syncing(0)
+        match (record.phase, link) {
+            (Phase::Syncing, Some(Link::Syncing(percent))) => CopyState::Syncing(percent),
+            // The copy is current only once the record says so.
+            (Phase::Syncing, Some(Link::Mirroring)) => CopyState::Syncing(99),
+            _ => CopyState::Stale,
+        }
     }
 }
 

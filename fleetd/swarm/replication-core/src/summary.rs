@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
+use swarm_api::Timestamp;
 
 use crate::leader::View;
 use crate::{Member, Phase, Report, growth, requests, status};
@@ -23,6 +24,8 @@ pub struct Summary {
     pub askers: BTreeSet<String>,
     /// The primary, and then the secondary.
     pub copies: Vec<CopySummary>,
+    /// The copy that the secondary has replaced, until the secondary is current.
+    pub former: Option<CopySummary>,
     /// Why tasks cannot start, as a predicate of the volume. It is empty if they can.
     pub wait: String,
     /// Whether the volume would survive the loss of either machine.
@@ -46,6 +49,8 @@ pub struct CopySummary {
     pub state: String,
     /// The percentage of the blocks that are known to be up to date.
     pub percent: u8,
+    /// Since when the record has not counted this copy as current.
+    pub stale_since: Option<Timestamp>,
     /// Whether the volume would lose writes if this copy were destroyed now.
     pub is_indispensable: bool,
     /// What is lost if an operator chooses this copy. It is empty unless the copy can be chosen now.
@@ -67,6 +72,7 @@ impl Summary {
                 status::CopyState::Syncing(percent) => percent,
                 _ => 0,
             },
+            stale_since: if *member == record.primary { None } else { record.stale_since },
             is_indispensable: requests::check_departure(view, &member.machine).is_err(),
             cost_of_choice: requests::choose_copy(view, &member.machine)
                 .map(|(_, cost)| cost)
@@ -80,6 +86,7 @@ impl Summary {
             users: record.volume.users.clone(),
             askers: record.askers.clone(),
             copies: vec![describe(&record.primary), describe(&record.secondary)],
+            former: record.former.as_ref().map(describe),
             wait: status::wait(view).map(|wait| wait.to_string()).unwrap_or_default(),
             is_redundant: record.phase == Phase::Mirrored
                 && view.is_up(&record.primary)
@@ -93,6 +100,11 @@ impl Summary {
     /// Returns whether `word` is the volume's name or id.
     pub fn is_named(&self, word: &str) -> bool {
         word == self.name || word == self.id
+    }
+
+    /// Returns the copies that an operator can choose now.
+    pub fn choices(&self) -> impl Iterator<Item = &CopySummary> {
+        self.copies.iter().chain(&self.former).filter(|copy| !copy.cost_of_choice.is_empty())
     }
 
     /// Lists the copies with their states, as in `a (current), b (syncing 40%)`.

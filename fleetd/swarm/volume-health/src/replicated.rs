@@ -47,7 +47,7 @@ impl Listing {
 
 fn lack_of_copy(volume: &Summary, cluster: &str) -> Option<Problem> {
     let flag = if cluster.is_empty() { String::new() } else { format!(" --cluster {cluster}") };
-    let choice = volume.copies.iter().find(|copy| !copy.cost_of_choice.is_empty());
+    let choice = volume.choices().next();
     let hindered = volume.copies.iter().find(|copy| !copy.error.is_empty());
     let cause = hindered.map(|copy| format!("; on {}, {}", copy.hostname, copy.error)).unwrap_or_default();
     let reason = match volume.wait.as_str() {

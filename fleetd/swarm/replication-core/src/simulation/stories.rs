@@ -9,10 +9,20 @@ use crate::agent::{Action, next_action};
 use crate::leader::{View, advance};
 use crate::requests::{self, RequestError};
 use crate::status::{self, CopyState};
-use crate::{Phase, Record, moves, reset};
+use crate::{Phase, Record, Summary, moves, reset};
 
 /// The steps after which nothing more happens.
 const LONG: usize = 3000;
+
+fn run_until(world: &mut World, is_reached: impl Fn(&Record) -> bool) {
+    for _ in 0..LONG {
+        if is_reached(world.record()) {
+            return;
+        }
+        world.run(1);
+    }
+    panic!("the record stays at {:?}", world.record());
+}
 
 fn reason(world: &World) -> String {
     status::wait(world.view()).map(|wait| wait.to_string()).unwrap_or_default()
@@ -37,6 +47,38 @@ fn a_stale_copy_takes_over_only_by_an_operators_choice() {
     world.heal();
     world.expect_healed();
     assert_eq!(world.members(), [1, 0]);
+}
+
+#[test]
+fn the_copy_that_a_move_replaces_can_be_chosen_until_its_successor_is_current() {
+    for has_restarted in [false, true] {
+        let mut world = World::mirrored(1);
+        world.inject(Fault::Move, 1);
+        run_until(&mut world, |record| record.former.is_some());
+        assert_eq!(world.members(), [0, 2]);
+        world.inject(Fault::PowerCut, 0);
+        if has_restarted {
+            world.inject(Fault::PowerCut, 1);
+            world.heal_machine(1);
+        }
+        world.run(LONG);
+        let summary = Summary::of(world.view());
+        assert_eq!(Vec::from_iter(summary.choices().map(|copy| copy.hostname.as_str())), ["m1"]);
+        assert!(world.choose_copy(1));
+        world.heal();
+        world.expect_healed();
+        assert_eq!(world.record().former, None);
+    }
+}
+
+#[test]
+fn a_copy_is_shown_as_stale_until_it_has_reached_its_primary() {
+    let mut world = World::mirrored(1);
+    world.inject(Fault::PowerCut, 1);
+    world.run(LONG);
+    world.heal_machine(1);
+    run_until(&mut world, |record| record.phase == Phase::Syncing);
+    assert_eq!(status::copy_state(world.view(), &world.record().secondary), CopyState::Stale);
 }
 
 #[test]

@@ -5,10 +5,10 @@ use std::time::{Duration, Instant};
 use machine_cluster::kv::eventually;
 use machine_control::failure::Failure;
 use replication_core::Summary;
-use volume_health::Listing;
+use volume_health::{Listing, age};
 
 use super::{Action, Promote, confirm_name, machine_id};
-use crate::volumes::{Volumes, is_same_machine};
+use crate::volumes::{Volumes, is_same_machine, now};
 
 /// How long a volume may take to open on another machine. That includes the grace period of its tasks.
 const SWITCH_TIMEOUT: Duration = Duration::from_secs(300);
@@ -80,9 +80,8 @@ fn is_primary(volumes: &Volumes<'_>, volume: &Summary, machine: &str) -> Result<
 fn promote(volumes: &Volumes<'_>, volume: &Summary, args: &Promote) -> Result<(), Failure> {
     let Promote { machine, destroy_volume, .. } = args;
     let id = machine_id(volumes, machine)?;
-    let copy =
-        volume.copies.iter().find(|copy| is_same_machine(&copy.machine, &id) || copy.hostname == *machine);
-    let Some(copy) = copy.filter(|copy| !copy.cost_of_choice.is_empty()) else {
+    let copy = volume.choices().find(|copy| is_same_machine(&copy.machine, &id) || copy.hostname == *machine);
+    let Some(copy) = copy else {
         let hint = format!(
             "its copies are {}; only a complete copy can be promoted, while no current one is in contact",
             volume.describe_copies()
@@ -95,6 +94,9 @@ fn promote(volumes: &Volumes<'_>, volume: &Summary, args: &Promote) -> Result<()
         "About to continue volume {} with its copy on {machine}, because it {}",
         volume.name, volume.wait
     );
+    if let Some(time) = copy.stale_since {
+        eprintln!("The copy on {machine} became stale {} ago.", age(time, now()));
+    }
     eprintln!("WARNING: {} If the other machine is only cut off, stop it first.", copy.cost_of_choice);
     confirm_name(&volume.name, destroy_volume.as_deref(), |word| volume.is_named(word))?;
     volumes.promote(&volume.id, &copy.machine)?;

@@ -32,6 +32,7 @@ pub(crate) fn keep_up<'a>(
     }
     for mut record in Vec::from_iter(records.live().cloned()) {
         describe(state, records, &mut record);
+        record.stale_since = (!record.is_secondary_current).then(|| record.stale_since.unwrap_or(date));
         records.put_replicated(record);
     }
 }

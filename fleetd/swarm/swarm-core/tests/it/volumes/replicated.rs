@@ -107,12 +107,18 @@ fn a_service_follows_the_primary_and_a_lost_copy_is_rebuilt() {
     assert_eq!(world.running("db"), "v1@m1");
     world.edit_node("m0", json!({ "Availability": "active" }));
 
+    let disconnected_at = world.now;
     world.disconnect("m1");
     run(&mut world, 20);
     // The old container runs on while its machine is cut off, but its kernel accepts no write.
     assert_eq!((world.running("db"), &*record(&world).secondary.machine), ("v1@m0 v1@m1".into(), "m1"));
-    run(&mut world, 600);
+    let stale_since = record(&world).stale_since;
+    assert!(stale_since >= Some(disconnected_at), "{stale_since:?}");
+    run(&mut world, 20);
+    assert_eq!(record(&world).stale_since, stale_since);
+    run(&mut world, 580);
     assert_eq!((record(&world).phase, &*record(&world).secondary.machine), (Phase::Mirrored, "m2"));
+    assert_eq!(record(&world).stale_since, None);
 }
 
 #[test]
