@@ -29,6 +29,8 @@ const RETRY_DELAY: Duration = Duration::from_secs(2);
 /// The seconds between two checks of a repository, and until a check that could not be made is tried again.
 const CHECK_INTERVAL: i64 = 24 * 3600;
 const CHECK_RETRY_DELAY: i64 = 3600;
+/// The seconds for which a requested backup waits for the device of a replicated volume.
+const DEVICE_TIMEOUT: i64 = 60;
 
 /// The volumes that this machine holds, by id.
 type Held = BTreeMap<String, Volume>;
@@ -251,11 +253,16 @@ impl Node {
 
     /// Looks for a volume's backups if they are unknown, and takes one if it is due.
     async fn attend(self: &Arc<Self>, volume: &Volume, plan: &Plan, held: &watch::Receiver<Option<Held>>) {
-        // The next pass tries again. If that takes too long, the backup is reported as late.
+        let start = now();
         if self.awaits_device(volume).await {
+            // The next pass tries again. A scheduled backup is reported as late, but somebody waits for a requested one.
+            let requested_at = self.with_state(&volume.id, |state, _| state.requested_at).await;
+            if requested_at.is_some_and(|time| time < in_seconds(-DEVICE_TIMEOUT)) {
+                let reason = "its copies are not ready; `rmachine status` says why";
+                self.note_outcome(volume, Err(reason.to_owned()), start, plan).await;
+            }
             return;
         }
-        let start = now();
         let prepare = async {
             let access = self.open_for_backup(volume).await?;
             if !self.is_due(volume, &access, plan).await? {
