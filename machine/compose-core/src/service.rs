@@ -1,5 +1,6 @@
 //! Assembles the spec of one service.
 
+use replication_core::labels::{COPIES, SIZE};
 use serde_json::{Value, json};
 
 use crate::defaults::Defaults;
@@ -52,6 +53,7 @@ pub(crate) fn translate<'a>(project: &mut Project<'a>, key: &'a str, all_mounts:
     for labels in ["Labels", "C.Labels"] {
         draft.at(labels)[NAMESPACE_LABEL] = project.deployment.name.as_str().into();
     }
+    check_labels(&mut draft, &mut project.report);
     set_placement(&mut draft, &mut project.report);
     check_logging(&draft, &mut project.report);
     process::translate(project, &mut draft);
@@ -138,6 +140,19 @@ fn set_placement(draft: &mut Draft<'_>, report: &mut Report) {
         report.refuse(&draft.path("platform"), "the machines run Linux", "use an image for linux");
     }
     *draft.at("T.Placement.Platforms") = json!([{ "OS": os, "Architecture": rest.split('/').next() }]);
+}
+
+/// Refuses the labels of a replicated volume on a service, whose user would believe that its data has two copies.
+fn check_labels(draft: &mut Draft<'_>, report: &mut Report) {
+    for (field, key) in [("Labels", "deploy.labels"), ("C.Labels", "labels")] {
+        if !draft.at(field)[COPIES].is_null() {
+            report.refuse(
+                &draft.path(key),
+                format!("the label {COPIES} has no effect on a service"),
+                format!("move it and {SIZE} to the labels of a volume, below the top-level key `volumes`"),
+            );
+        }
+    }
 }
 
 fn check_logging(draft: &Draft<'_>, report: &mut Report) {

@@ -162,3 +162,11 @@ fn a_volumes_label_that_has_no_effect_is_named() {
         matches!(notes[..], [note] if note.text.starts_with("the label rmachine.replicas has no effect"))
     );
 }
+
+#[test]
+fn the_labels_of_a_replicated_volume_are_refused_on_a_service() {
+    let labels = json!({ "labels": { "rmachine.copies": "2" } });
+    let services = json!({ "db": { "deploy": labels }, "web": labels });
+    let expected = ["services.db.deploy.labels", "services.web.labels"];
+    assert_eq!(refusals(json!({ "services": services }), &[]), expected);
+}

@@ -81,6 +81,10 @@ pub(crate) enum Effect {
         service: String,
         count: u64,
     },
+    /// A new volume is a replicated one.
+    IsReplicated {
+        volume: String,
+    },
     /// A local volume becomes a replicated one.
     GainsCopy {
         volume: String,
@@ -155,6 +159,7 @@ impl Effect {
                      without the label {SHARED_LABEL}=true"
                 )
             }
+            Self::IsReplicated { volume } => format!("{volume} gets a copy on each of two machines"),
             Self::GainsCopy { volume } => {
                 format!("{volume} becomes replicated, and its services stop until both copies have its files")
             }

@@ -312,6 +312,7 @@ impl Change {
         let volume = volume.to_owned();
         match (copies, size) {
             (None, Some(_)) if self.machines.contains_key(&volume) => Some(Effect::GainsCopy { volume }),
+            (None, Some(_)) => Some(Effect::IsReplicated { volume }),
             (Some(copies), Some(size)) if size > copies.size && !copies.is_redundant => {
                 Some(Effect::GrowsLater { volume })
             }

@@ -281,6 +281,10 @@ fn conversions_and_delayed_growth_are_announced() {
     assert_eq!(effects(&[plain("shop_db")], Some(&[]), plain("shop_db")), []);
     assert_eq!(effects(&[labelled("shop_db"), labelled("shop_dump")], asked, plain("shop_db")), []);
 
+    let new = Change { deployed: uses(&labelled("shop_db")), ..Change::default() };
+    let lines = Vec::from_iter(new.effects(&BTreeSet::new()).iter().map(Effect::describe));
+    assert_eq!(lines, ["shop_data starts empty", "shop_data gets a copy on each of two machines"]);
+
     let larger = serde_json::from_str(&labelled("shop_db").to_string().replace("1G", "2G")).unwrap();
     assert_eq!(effects(&[], asked, larger), [Effect::GrowsLater { volume: "shop_data".into() }]);
 }
