@@ -22,6 +22,8 @@ const INSTALLED: &str = "share/doc/rmachine/manual";
 /// The manual's directory in the source.
 const IN_SOURCE: &str = "docs/";
 const INDEX: &str = "README";
+/// What a page's name may leave out, in the order of preference.
+const SECTIONS: [&str; 4] = ["", "guides/", "start/", "reference/"];
 
 /// Flags of `manual`.
 #[derive(Debug, Args)]
@@ -40,11 +42,11 @@ pub(crate) fn run(_: &Context, args: &Manual) -> Result<ExitCode, Failure> {
     })?;
     let page = args.page.as_deref().unwrap_or(INDEX);
     let name = page.strip_prefix(IN_SOURCE).unwrap_or(page).trim_end_matches(".md");
-    let markdown = directory.join(format!("{name}.md"));
-    if !markdown.is_file() {
+    let mut candidates = SECTIONS.iter().map(|section| directory.join(format!("{section}{name}.md")));
+    let Some(markdown) = candidates.find(|file| file.is_file()) else {
         return Err(Failure::new(format!("the manual has no page `{page}`"))
             .hint("`rmachine manual` shows the index, which links to every page"));
-    }
+    };
     let html = markdown.with_extension("html");
     if !args.print && html.is_file() {
         let has_opened = browser::open(&html);

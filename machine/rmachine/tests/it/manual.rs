@@ -46,6 +46,7 @@ fn a_page_opens_in_the_browser_or_is_printed() {
     assert_eq!(here.run("manual").out, "# Index\n");
     assert_eq!(here.run("manual reference/engine").out, PAGE);
     assert_eq!(here.run("manual docs/reference/engine.md").out, PAGE);
+    assert_eq!(here.run("manual engine").out, PAGE);
     let missing = here.run("manual engines");
     assert_eq!(missing.code, 1);
     assert!(missing.err.starts_with("error: the manual has no page `engines`"), "{}", missing.err);
