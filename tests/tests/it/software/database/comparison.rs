@@ -29,7 +29,7 @@ const MOUNT: &str = "tool drbdsetup new-current-uuid 250 --clear-bitmap; tool dr
 #[ignore = "is a benchmark"]
 fn replicated_volume() -> Result<()> {
     let site = Machines::new(&[])?.without_slowdown();
-    replicated::deploy(&site)?;
+    replicated::deploy(&site, "256M", "")?;
     let [ours, by_hand, local] = transaction_rates(&site)?;
     let failover = failover_seconds(&site, || replicated::mirrored(&site).map(|[primary, _]| primary))?;
     let figures = json!({ "tps": ours, "by_hand_tps": by_hand, "local_tps": local, "failover_s": failover });

@@ -78,16 +78,19 @@ impl Load {
         })
     }
 
+    /// Returns the number of rows that are committed so far. Fails if one of them is lost.
+    pub(super) fn check_rows(&self, site: &dyn Site) -> Result<usize> {
+        let commits = self.commits()?;
+        check_stored(site, &commits).map(|()| commits.len())
+    }
+
     /// Stops the writers, and returns their report. Fails if a committed row is lost, or if two primaries committed at
     /// the same time.
     pub fn finish(mut self, site: &dyn Site) -> Result<Report> {
         self.pause()?;
         let commits = self.commits()?;
         drop(self);
-        let stored = query(site, "select id from rows")?;
-        let stored: BTreeSet<&str> = stored.lines().collect();
-        let lost = Vec::from_iter(commits.iter().filter(|it| !stored.contains(it.row.as_str())));
-        ensure!(lost.is_empty(), "{} committed rows are lost, first {:?}", lost.len(), lost[0]);
+        check_stored(site, &commits)?;
         ensure!(commits.iter().any(|it| !it.is_proxied), "no writer reached a member directly");
         check_one_primary(&commits)?;
         Ok(Report { rows: commits.len(), longest_pause: longest_gap(&proxied(&commits)) })
@@ -96,6 +99,14 @@ impl Load {
     fn commits(&self) -> Result<Vec<Commit>> {
         parse(&self.writers.log())
     }
+}
+
+fn check_stored(site: &dyn Site, commits: &[Commit]) -> Result<()> {
+    let stored = query(site, "select id from rows")?;
+    let stored: BTreeSet<&str> = stored.lines().collect();
+    let lost = Vec::from_iter(commits.iter().filter(|it| !stored.contains(it.row.as_str())));
+    ensure!(lost.is_empty(), "{} committed rows are lost, first {:?}", lost.len(), lost[0]);
+    Ok(())
 }
 
 /// Parses the commits, in the order of their acknowledgements.

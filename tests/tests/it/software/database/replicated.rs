@@ -13,10 +13,15 @@ use super::stack::{self, DIRECT_PORT, PROXY_PORT, query, query_through};
 use super::{Load, Report};
 use crate::software::{Machines, NODES, Site, until};
 
+/// Starts PostgreSQL. Its log has four segments, whose size in megabytes is the variable `SEGMENT`.
 const SERVER: &str = "PATH=$PATH:/usr/lib/postgresql/17/bin; cd /var/lib/postgresql; export PGDATA=$PWD/data
-    [ -e data ] || { initdb -A trust --no-locale new; echo host all all all trust >>new/pg_hba.conf; sync; mv new data; sync; }
+    SEGMENT=${SEGMENT:-16}
+    if [ ! -e data ]; then
+        initdb -A trust --no-locale --wal-segsize=$SEGMENT new; echo host all all all trust >>new/pg_hba.conf
+        sync; mv new data; sync
+    fi
     install -m 600 /run/secrets/db-tls /tmp/tls
-    exec postgres -h \\* -l -k /tmp --ssl_cert_file=/tmp/tls --ssl_key_file=/tmp/tls --max_wal_size=64MB --jit=off";
+    exec postgres -h \\* -l -k /tmp --ssl_cert_file=/tmp/tls --ssl_key_file=/tmp/tls --max_wal_size=$((4 * SEGMENT))MB --jit=off";
 /// Sets the flags of a copy's data. The flag 16 makes it immutable, so that every write of its loop device fails.
 const SET_FLAGS: &str = "import fcntl, glob, struct, sys
 for path in glob.glob('/copies/*/copy-*/data'):
@@ -61,7 +66,8 @@ fn no_committed_row_is_lost_on_a_replicated_volume() -> Result<()> {
     let seed = number("VOLUME_SEED", UNIX_EPOCH.elapsed()?.as_secs())?;
     println!("VOLUME_SEED={seed}");
     let site = Machines::new(&[])?;
-    deploy(&site)?;
+    // Emulated machines copy about a megabyte a second, so the volume's size decides how long the test takes.
+    deploy(&site, "112M", "-e SEGMENT=4")?;
     let mut load = Load::start(&site)?;
     for round in (seed..).take(number("VOLUME_FAULTS", 50)?.try_into()?) {
         let (fault, copy) = FAULTS[usize::try_from(round)? % FAULTS.len()];
@@ -71,7 +77,9 @@ fn no_committed_row_is_lost_on_a_replicated_volume() -> Result<()> {
         let name = format!("{fault:?} of the {}", ["primary", "secondary"][copy]);
         let pause = inject(&site, &mut load, fault, &machines[copy], &machines)
             .with_context(|| format!("{name}\n{}", stack::logs(&site)))?;
-        println!("{name}: {pause:.1?} without writes, over after {:.0?}", began.elapsed());
+        let duration = began.elapsed();
+        let rows = load.check_rows(&site).with_context(|| format!("after {name}"))?;
+        println!("{name}: {pause:.1?} without writes, over after {duration:.0?}, all {rows} rows are there");
     }
     mirrored(&site)?;
     let Report { rows, longest_pause } = load.finish(&site)?;
@@ -137,7 +145,7 @@ fn inject(
             query_through(
                 site,
                 primary,
-                "drop table if exists bulk; create table bulk as select repeat('x', 1000) from generate_series(1, 20000)",
+                "drop table if exists bulk; create table bulk as select repeat('x', 1000) from generate_series(1, 10000)",
             )?;
             std::thread::scope(|scope| {
                 let start = scope.spawn(|| site.power_on(secondary));
@@ -150,12 +158,13 @@ fn inject(
     }
 }
 
-pub(super) fn deploy(site: &Machines) -> Result<()> {
+/// Creates the service, with further flags, on a replicated volume of this size.
+pub(super) fn deploy(site: &Machines, size: &str, flags: &str) -> Result<()> {
     stack::import_everywhere(site)?;
     stack::create_tls_secret(site)?;
     let flags = format!(
-        "-p {PROXY_PORT}:5432 -p {DIRECT_PORT}:5432 \
-         --mount src=data,dst=/var/lib/postgresql,volume-label=rmachine.copies=2,volume-label=rmachine.size=256M"
+        "{flags} -p {PROXY_PORT}:5432 -p {DIRECT_PORT}:5432 \
+         --mount src=data,dst=/var/lib/postgresql,volume-label=rmachine.copies=2,volume-label=rmachine.size={size}"
     );
     create_server(site, "db_postgres", &flags)?;
     query(site, "create table if not exists rows (id text primary key)").map(drop)
