@@ -105,7 +105,7 @@ fn volume(project: &mut Project<'_>, mount: &Mount) -> Value {
     let mut options = json!({ "NoCopy": given["nocopy"] == true, "Subpath": given["subpath"] });
     if !is_external {
         for (label, value) in entries(&definition["labels"]).into_iter().chain(entries(&given["labels"])) {
-            if label.starts_with("rmachine.") && ![COPIES, SIZE, SHARED_LABEL].contains(&label) {
+            if is_meant_for_us(label) && ![COPIES, SIZE, SHARED_LABEL].contains(&label) {
                 let known = format!("a volume takes only {COPIES}, {SIZE} and {SHARED_LABEL}");
                 report.note(&path, format!("the label {label} has no effect: {known}"));
             }
@@ -114,6 +114,10 @@ fn volume(project: &mut Project<'_>, mount: &Mount) -> Value {
         options["Labels"][NAMESPACE_LABEL] = project.deployment.name.as_str().into();
         options["DriverConfig"]["Name"] = definition["driver"].clone();
         for (option, value) in entries(&definition["driver_opts"]) {
+            if is_meant_for_us(option) {
+                let text = format!("{option} is not an option of the driver");
+                report.refuse(&format!("{path}.driver_opts"), text, "move it to `labels`");
+            }
             options["DriverConfig"]["Options"][option] = literal(&text(value), &path, report).into();
         }
     }
@@ -131,6 +135,10 @@ fn volume(project: &mut Project<'_>, mount: &Mount) -> Value {
         project.deployment.volumes.push(Volume { name, is_external, origin: None });
     }
     json!({ "Type": "volume", "Source": source, "VolumeOptions": options })
+}
+
+fn is_meant_for_us(key: &str) -> bool {
+    key.to_ascii_lowercase().starts_with("rmachine")
 }
 
 fn from_machine(project: &mut Project<'_>, mount: &Mount) -> Value {

@@ -152,21 +152,21 @@ fn a_restart_policy_may_have_the_values_of_restart() {
 
 #[test]
 fn a_volumes_label_that_has_no_effect_is_named() {
-    let labels = json!({ "rmachine.replicas": "2", "rmachine.shared": "true", "team": "shop" });
+    let labels = json!({ "Rmachine-Copies": "2", "rmachine.shared": "true", "team": "shop" });
     let services =
         json!({ "db": { "volumes": [{ "type": "volume", "source": "data", "target": "/data" }] } });
     let model = json!({ "services": services, "volumes": { "data": { "labels": labels } } });
     let notes = attempt(model, &[]).unwrap().notes;
     let notes = Vec::from_iter(notes.iter().filter(|note| note.path == "volumes.data"));
-    assert!(
-        matches!(notes[..], [note] if note.text.starts_with("the label rmachine.replicas has no effect"))
-    );
+    assert!(matches!(notes[..], [note] if note.text.starts_with("the label Rmachine-Copies has no effect")));
 }
 
 #[test]
-fn the_labels_of_a_replicated_volume_are_refused_on_a_service() {
+fn the_labels_of_a_replicated_volume_are_refused_in_other_places() {
     let labels = json!({ "labels": { "rmachine.copies": "2" } });
-    let services = json!({ "db": { "deploy": labels }, "web": labels });
-    let expected = ["services.db.deploy.labels", "services.web.labels"];
-    assert_eq!(refusals(json!({ "services": services }), &[]), expected);
+    let mounts = json!([{ "type": "volume", "source": "data", "target": "/data" }]);
+    let services = json!({ "db": { "deploy": labels, "volumes": mounts }, "web": labels });
+    let model = json!({ "services": services, "volumes": { "data": { "driver_opts": labels["labels"] } } });
+    let expected = ["services.db.deploy.labels", "services.web.labels", "volumes.data.driver_opts"];
+    assert_eq!(refusals(model, &[]), expected);
 }
