@@ -38,9 +38,10 @@ pub fn size(labels: &BTreeMap<String, String>) -> Result<Option<u64>, LabelError
         (Some("2"), text) => text.ok_or(LabelError::NoSize)?,
         (Some(other), _) => return Err(LabelError::Copies(other.to_owned())),
     };
-    // Docker reads 10g, 10GB and 10GiB all as powers of 1024.
+    // Docker reads 10g, 10GB and 10GiB all as powers of 1024, and Kubernetes writes 10Gi.
     let upper = text.to_ascii_uppercase();
-    let short = upper.strip_suffix("IB").or(upper.strip_suffix('B')).unwrap_or(&upper);
+    let short = upper.strip_suffix('B').unwrap_or(&upper);
+    let short = short.strip_suffix('I').unwrap_or(short);
     let size = unit_file::parse_size(short).filter(|size| (MIN_SIZE..=MAX_SIZE).contains(size));
     Ok(Some(size.ok_or_else(|| LabelError::Size(text.clone()))?.next_multiple_of(MIB)))
 }
@@ -56,7 +57,7 @@ mod tests {
 
     #[test]
     fn sizes_are_read_as_docker_reads_them() {
-        for text in ["10G", "10g", "10GB", "10GiB", "10240m", "10737418240"] {
+        for text in ["10G", "10g", "10GB", "10GiB", "10Gi", "10240m", "10737418240"] {
             assert_eq!(read(Some("2"), Some(text)), Ok(Some(10 << 30)), "{text}");
         }
         assert_eq!(read(Some("2"), Some("32.5M")), Ok(Some(33 * MIB)));

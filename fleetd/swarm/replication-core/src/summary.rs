@@ -107,9 +107,9 @@ impl Summary {
         self.copies.iter().chain(&self.former).filter(|copy| !copy.cost_of_choice.is_empty())
     }
 
-    /// Lists the copies with their states, as in `a (current), b (syncing 40%)`.
+    /// Lists the copies with their states, the former one last, as in `a (current), b (syncing 40%)`.
     pub fn describe_copies(&self) -> String {
-        Vec::from_iter(self.copies.iter().map(|copy| format!("{} ({})", copy.hostname, copy.state)))
-            .join(", ")
+        let copies = self.copies.iter().chain(&self.former);
+        Vec::from_iter(copies.map(|copy| format!("{} ({})", copy.hostname, copy.state))).join(", ")
     }
 }

@@ -52,6 +52,9 @@ fn lack_of_copy(volume: &Summary, cluster: &str) -> Option<Problem> {
     let cause = hindered.map(|copy| format!("; on {}, {}", copy.hostname, copy.error)).unwrap_or_default();
     let reason = match volume.wait.as_str() {
         "" if volume.is_redundant => return None,
+        "" if volume.copies.iter().all(|copy| copy.percent == 100) => {
+            format!("the link between its copies is ending: {}{cause}", volume.describe_copies())
+        }
         "" => format!("it has only one current copy: {}{cause}", volume.describe_copies()),
         wait => format!("it {wait}"),
     };

@@ -64,6 +64,7 @@ fn the_copy_that_a_move_replaces_can_be_chosen_until_its_successor_is_current() 
         world.run(LONG);
         let summary = Summary::of(world.view());
         assert_eq!(Vec::from_iter(summary.choices().map(|copy| copy.hostname.as_str())), ["m1"]);
+        assert_eq!(summary.describe_copies(), "m0 (unreachable), m2 (stale), m1 (stale)");
         assert!(world.choose_copy(1));
         world.heal();
         world.expect_healed();
