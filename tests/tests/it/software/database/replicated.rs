@@ -22,9 +22,10 @@ const SERVER: &str = "PATH=$PATH:/usr/lib/postgresql/17/bin; cd /var/lib/postgre
     fi
     install -m 600 /run/secrets/db-tls /tmp/tls
     exec postgres -h \\* -l -k /tmp --ssl_cert_file=/tmp/tls --ssl_key_file=/tmp/tls --max_wal_size=$((4 * SEGMENT))MB --jit=off";
-/// Sets the flags of a copy's data. The flag 16 makes it immutable, so that every write of its loop device fails.
+/// Sets the flags of a copy's data. The flag 16 makes it immutable, so that every write of its loop device fails. A copy
+/// that its machine has failed to delete meanwhile has another name.
 const SET_FLAGS: &str = "import fcntl, glob, struct, sys
-for path in glob.glob('/copies/*/copy-*/data'):
+for path in glob.glob('/copies/*/*/data'):
     file = open(path)
     [flags] = struct.unpack('i', fcntl.ioctl(file, 0x80086601, bytes(4)))
     fcntl.ioctl(file, 0x40086602, struct.pack('i', flags & ~16 | int(sys.argv[1])))";
