@@ -7,8 +7,8 @@ use serde::{Deserialize, Serialize};
 
 use super::catalog::Test;
 
-/// How many long tests share one call of nextest. The size is a compromise: a time limit takes effect only between
-/// calls, but a core sits idle at the end of each call.
+/// How many long tests share one call of nextest in a run with a time limit. The size is a compromise: the limit takes
+/// effect only between calls, but a core sits idle at the end of each call.
 const BATCH: usize = 8;
 
 /// One line of the file of results.
@@ -69,7 +69,7 @@ impl Results {
     /// Long tests that passed on another version of the code come late, since they are least likely to find a fault.
     /// Long tests that failed on this version come last, because runs with a time limit would otherwise never get past
     /// them.
-    pub(super) fn batches<'a>(&self, tests: &'a [Test]) -> Vec<Vec<&'a Test>> {
+    pub(super) fn batches<'a>(&self, tests: &'a [Test], has_time_limit: bool) -> Vec<Vec<&'a Test>> {
         let remaining = tests.iter().filter(|test| !self.has_passed(test));
         let (mut long, short): (Vec<_>, Vec<_>) = remaining.partition(|test| test.is_long);
         let rank = |test: &Test| {
@@ -82,7 +82,13 @@ impl Results {
         long.sort_by_key(|test| rank(test));
         let mut batches = if short.is_empty() { Vec::new() } else { vec![short] };
         for group in long.chunk_by(|a, b| rank(a) == rank(b)) {
-            let size = if group[0].runs_alone { 1 } else { BATCH };
+            let size = if group[0].runs_alone {
+                1
+            } else if has_time_limit {
+                BATCH
+            } else {
+                group.len()
+            };
             batches.extend(group.chunks(size).map(<[_]>::to_vec));
         }
         batches
@@ -146,7 +152,8 @@ mod tests {
 
     fn plan(results: &Results, ids: &str) -> Vec<String> {
         let tests = tests(ids);
-        results.batches(&tests).iter().map(|batch| batch.iter().map(|test| &*test.id).collect()).collect()
+        let batches = results.batches(&tests, true);
+        batches.iter().map(|batch| batch.iter().map(|test| &*test.id).collect()).collect()
     }
 
     #[test]
@@ -167,6 +174,13 @@ mod tests {
     #[test]
     fn long_tests_run_in_small_batches_or_alone() {
         assert_eq!(plan(&Results::default(), "ABabcdefghi12"), ["12", "abcdefgh", "i", "A", "B"]);
+    }
+
+    #[test]
+    fn without_a_time_limit_long_tests_do_not_wait_for_the_end_of_a_batch() {
+        let tests = tests("ABabcdefghi12");
+        let sizes: Vec<usize> = Results::default().batches(&tests, false).iter().map(Vec::len).collect();
+        assert_eq!(sizes, [2, 9, 1, 1]);
     }
 
     #[test]

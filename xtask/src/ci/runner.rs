@@ -74,7 +74,7 @@ impl Runner {
     /// Runs those of `tests` that have not passed, while there is time.
     pub(super) fn run(&mut self, stage: &str, suite: &Suite, tests: &[Test]) {
         self.selected.extend_from_slice(tests);
-        let batches = self.results.batches(tests);
+        let batches = self.results.batches(tests, self.deadline.is_some());
         let count = batches.len();
         for (number, batch) in (1..).zip(batches) {
             if !self.has_time() {
