@@ -97,14 +97,12 @@ pub(super) fn problems(run: &Run<'_>) -> Result<Vec<String>, Failure> {
 }
 
 pub(super) fn store(run: &Run<'_>, kind: Kind, name: &str) -> Result<(), Failure> {
-    let cluster = run.cluster.as_str();
     match kind {
         Kind::Backups => super::backups::store(run),
-        Kind::Address => cluster_command(run, ["address", "add", cluster, name]),
+        Kind::Address => cluster_command(run, ["address", "add", name]),
         Kind::Kubernetes => {
             let settings = run.input.file.kubernetes.iter().flat_map(|(settings, _)| settings);
-            let head =
-                ["kubernetes".to_owned(), cluster.to_owned(), format!("--timeout={}", run.args.timeout)];
+            let head = ["kubernetes".to_owned(), format!("--timeout={}", run.args.timeout)];
             cluster_command(run, head.into_iter().chain(settings.flat_map(Setting::words)))
         }
         Kind::User => users::store(run, name),
@@ -117,7 +115,7 @@ pub(super) fn store(run: &Run<'_>, kind: Kind, name: &str) -> Result<(), Failure
 
 pub(super) fn delete(run: &Run<'_>, kind: Kind, name: &str) -> Result<(), Failure> {
     match kind {
-        Kind::Address => cluster_command(run, ["address", "rm", run.cluster.as_str(), name]),
+        Kind::Address => cluster_command(run, ["address", "rm", name]),
         Kind::User => users::remove(run, name),
         Kind::Unit => units::fleetctl(run, &["destroy", "--", name]),
         Kind::Port => ports::close(run, name),
@@ -127,10 +125,12 @@ pub(super) fn delete(run: &Run<'_>, kind: Kind, name: &str) -> Result<(), Failur
     }
 }
 
+/// Runs a command below `rmachine cluster` on the file's cluster, which `words` must not name.
 pub(super) fn cluster_command(
     run: &Run<'_>,
     words: impl IntoIterator<Item = impl Into<String>>,
 ) -> Result<(), Failure> {
+    let words = words.into_iter().map(Into::into).chain([format!("--cluster={}", run.cluster)]);
     cluster::run(run.context, &arguments(words)?).map(drop)
 }
 

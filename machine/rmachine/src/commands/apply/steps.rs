@@ -21,7 +21,7 @@ use super::{Run, addresses, arguments, digests, objects, options};
 use crate::aftermath::Aftermath;
 use crate::commands::create::{self, Create};
 use crate::commands::set::{self, Set};
-use crate::commands::{self, power, reinstall, rm, upgrade};
+use crate::commands::{power, reinstall, rm, upgrade};
 use crate::image;
 use crate::manager::Manager;
 use crate::volumes::lost;
@@ -167,11 +167,11 @@ fn join(run: &Run<'_>, name: &MachineName, role: Role) -> Result<(), Failure> {
     if is_entered && Kv::of(run.context, run.cluster)?.status(name).is_ok() {
         return member::finish_joining(run.context, run.cluster, &Machine::load(run.context, name)?);
     }
-    let mut words = vec!["join", run.cluster.as_str(), name.as_str(), "--role", noun(role)];
+    let mut words = vec!["join", name.as_str(), "--role", noun(role)];
     if let Some(address) = run.input.group_of(name).and_then(|group| group.setting("cluster-address")) {
         words.extend(["--cluster-address", &address.values[0]]);
     }
-    commands::cluster::run(run.context, &arguments(words)?).map(drop)
+    objects::cluster_command(run, words)
 }
 
 fn set_role(run: &Run<'_>, name: &MachineName, role: Role) -> Result<(), Failure> {

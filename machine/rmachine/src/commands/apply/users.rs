@@ -70,10 +70,10 @@ fn has_ended(user: &Listed) -> bool {
 /// Adds a user of the file, and prints the login token unless a job's log would get it.
 pub(super) fn store(run: &Run<'_>, name: &str) -> Result<(), Failure> {
     if observe(run)?.iter().any(|user| user.name == name) {
-        cluster_command(run, ["user", "rm", "--keep-rules", run.cluster.as_str(), name])?;
+        cluster_command(run, ["user", "rm", "--keep-rules", name])?;
     }
     let user = find(run, name);
-    let mut words = vec!["user", "add", run.cluster.as_str(), name, "--role", user.role];
+    let mut words = vec!["user", "add", name, "--role", user.role];
     words.extend(user.is_ci.then_some("--ci"));
     words.extend(is_logged_by_job().then_some("--withhold-token"));
     if let Some(namespace) = &user.namespace {
@@ -96,7 +96,7 @@ fn is_logged_by_job() -> bool {
 }
 
 pub(super) fn remove(run: &Run<'_>, name: &str) -> Result<(), Failure> {
-    cluster_command(run, ["user", "rm", run.cluster.as_str(), name])
+    cluster_command(run, ["user", "rm", name])
 }
 
 /// Fails unless a user could reach the cluster. `planned` is the network of the plan's new machines, if it has any.
