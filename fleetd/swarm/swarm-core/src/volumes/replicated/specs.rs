@@ -74,6 +74,15 @@ pub(crate) fn use_devices(container: &mut ContainerSpec) {
 /// Returns an error message if a spec asks for a replicated volume that no swarm could provide.
 pub(crate) fn objection_to_spec(spec: &ServiceSpec) -> Option<String> {
     let template = &spec.task_template;
+    let of_container = template.container_spec.iter().map(|container| &container.labels);
+    if of_container.chain([&spec.labels]).any(|own| own.contains_key(labels::COPIES)) {
+        return Some(format!(
+            "the label {} has no effect on a service or its containers: move it and {} to the volume, with \
+             `volume-label` in `--mount`, or below the top-level key `volumes` of a Compose file",
+            labels::COPIES,
+            labels::SIZE
+        ));
+    }
     for mount in all_mounts(template) {
         if let Some(Err(error)) = labels_of(mount).map(labels::size) {
             return Some(format!("volume {}: {error}", mount.source));

@@ -127,6 +127,10 @@ fn what_cannot_work_is_refused_with_the_reason() {
     let replicated = with(&[mount("1G")]);
     let local = json!({ "Type": "volume", "Source": "logs", "Target": "/logs" });
     assert_refused(&world, "db", &[with(&[mount("1")])], "not a valid value of the label rmachine.size");
+    for place in ["Labels", "TaskTemplate.ContainerSpec.Labels"] {
+        let misplaced = json!({ place: { "rmachine.copies": "2" } });
+        assert_refused(&world, "db", &[misplaced], "the label rmachine.copies has no effect on a service");
+    }
     assert_refused(&world, "db", &[with(&[mount("1G"), local])], "together with the local volume logs");
     assert_refused(&world, "db", &[replicated.clone(), replicas(2)], "would have two writers");
     assert_refused(
