@@ -132,7 +132,7 @@ fn install(
             // Set the host name only at the first installation, because a swarm's constraints may rely on it later.
             host::set_name(shell, session);
         }
-        None if crate::has_daemons(shell) => {}
+        None if shell.succeeds(&format!("test -x {BIN}/hostbox"))? => {}
         None => require_hostbox(None)?,
     }
     shell.root(&format!("cd {BIN} && {LINK_PROGRAMS}"))?;

@@ -23,10 +23,13 @@ pub fn write_member_files(shell: &Shell, config: &[u8]) -> Result<(), DriverErro
 
 /// Installs `kv.service` and `fleet.service` on a host that does not run our image.
 pub fn install_member_units(shell: &Shell, machine: &MachineDir) -> Result<(), DriverError> {
-    shell.root(&format!("test -x {BIN}/kvd")).map_err(|_| {
-        DriverError::failed(format!("machine `{}` does not have rmachine's daemons", machine.name))
-            .hint("only machines that rmachine created can join a cluster")
-    })?;
+    if !shell.succeeds(&format!("test -x {BIN}/kvd"))? {
+        return Err(DriverError::failed(format!(
+            "machine `{}` does not have rmachine's daemons",
+            machine.name
+        ))
+        .hint("only machines that rmachine created can join a cluster"));
+    }
     let kv = &format!(
         "Environment=ETCD_DATA_DIR=/var/lib/kv\nLimitNOFILE=65536\nOOMScoreAdjust=-999\n\
          ExecStartPre=-{BIN}/fleetd --upgrade-store-rules /etc"

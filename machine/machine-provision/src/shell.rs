@@ -106,6 +106,14 @@ impl Shell {
         self.run_with(&format!("sudo -n sh -c {}", quote(command)), input)
     }
 
+    /// Returns whether a command succeeds as root. A broken session is an error, and not the answer "no".
+    pub fn succeeds(&self, command: &str) -> Result<bool, DriverError> {
+        let output =
+            self.root(&format!("if {{ {command}; }} > /dev/null 2>&1; then echo yes; else echo no; fi"))?;
+        // Login scripts may have printed other lines first.
+        Ok(output.ends_with("yes"))
+    }
+
     /// Replaces a file on the host atomically.
     pub fn write(&self, path: &str, mode: u32, contents: &[u8]) -> Result<(), DriverError> {
         let dir = quote(path.rsplit_once('/').map_or("/", |(dir, _)| dir));

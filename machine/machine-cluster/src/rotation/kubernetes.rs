@@ -24,7 +24,7 @@ const KEYS: &str = "kubernetes-keys";
 const REPLACES_KEY: &str = "kubernetes-replaces-key";
 
 pub(super) fn check(name: &MachineName, shell: &Shell) -> Result<(), Failure> {
-    if has_file(shell, SETTINGS)? && shell.root(&format!("{KUBED} rotate --help")).is_err() {
+    if has_file(shell, SETTINGS)? && !shell.succeeds(&format!("{KUBED} rotate --help"))? {
         return Err(Failure::new(format!("the release on `{name}` cannot replace Kubernetes' keys"))
             .hint("upgrade all machines with `rmachine upgrade` first"));
     }
@@ -125,7 +125,7 @@ fn wait_for(rotation: &Rotation<'_>, node: &Machine, serial: u64) -> Result<(), 
 }
 
 fn has_file(shell: &Shell, path: &str) -> Result<bool, Failure> {
-    Ok(last_line(&shell.root(&format!("test -e {path} && echo true || echo false"))?) == true)
+    Ok(shell.succeeds(&format!("test -e {path}"))?)
 }
 
 /// Parses the last line of output, since login scripts may have printed other lines first.

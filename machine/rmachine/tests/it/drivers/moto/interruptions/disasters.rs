@@ -104,9 +104,10 @@ fn former_managers_bring_back_neither_their_store_nor_old_keys() {
     // Together they are a majority of the old store.
     cloud.ok("rmachine start b c");
     cloud.eventually("for host in b c; do rmachine ssh $host '! systemctl is-active kv.service'; done");
-    let has_key = "rmachine ssh b sudo grep rmachine-user=eve /var/root/.ssh/authorized_keys";
-    cloud.ok(&format!("{has_key}; rmachine cluster user rm prod eve"));
-    cloud.eventually(&format!("rmachine ssh b true; ! {has_key}"));
+    let has_key = "sudo grep rmachine-user=eve /var/root/.ssh/authorized_keys";
+    cloud.ok(&format!("rmachine ssh b {has_key}; rmachine cluster user rm prod eve"));
+    // Each host ends its ssh sessions when it removes the key, which would interrupt the join below.
+    cloud.eventually(&format!("for host in b c; do rmachine ssh $host '! {has_key}'; done"));
     cloud.eventually("rmachine status --cluster prod");
 
     cloud.ok("rmachine cluster join prod b c; rmachine -s stolen ssh b true");
