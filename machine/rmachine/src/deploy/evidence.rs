@@ -88,7 +88,10 @@ fn health(container: &Value) -> Vec<String> {
     let checks = items(&container["State"]["Health"]["Log"]);
     // A check cannot begin while its container is being stopped, or is killed with it. That says nothing about the service.
     let has_run = |check: &&Value| {
-        check["ExitCode"] != KILLED && !text(&check["Output"]).starts_with("OCI runtime exec failed")
+        let output = text(&check["Output"]);
+        let has_not_begun =
+            output.starts_with("OCI runtime exec failed") || output.ends_with(" is not running");
+        check["ExitCode"] != KILLED && !(check["ExitCode"] == -1 && has_not_begun)
     };
     let Some(check) = checks.iter().rfind(has_run).or(checks.last()) else { return Vec::new() };
     let test = items(&container["Config"]["Healthcheck"]["Test"]);
@@ -120,7 +123,8 @@ mod tests {
     #[test]
     fn the_last_health_check_is_shown() {
         let cut_off = json!({ "ExitCode": -1, "Output": "OCI runtime exec failed: no such process" });
-        let log = json!([{ "ExitCode": 0 }, { "ExitCode": 7, "Output": "\u{1b}refused\n" }, { "ExitCode": 137 }, cut_off]);
+        let late = json!({ "ExitCode": -1, "Output": "container 155e7a is not running" });
+        let log = json!([{ "ExitCode": 0 }, { "ExitCode": 7, "Output": "\u{1b}refused\n" }, { "ExitCode": 137 }, cut_off, late]);
         let container = json!({
             "Config": { "Healthcheck": { "Test": ["CMD", "curl", "localhost"] } },
             "State": { "Health": { "Log": log } },
