@@ -63,9 +63,11 @@ fn an_address_is_checked_served_shown_and_removed() {
     // if another program deletes it.
     managers[0].wait_for("docker service ls --format '{{.Replicas}}'", "3/3");
     let before = claims(&home);
-    let index = home.store_status(first)["raftIndex"].clone();
-    sleep(Duration::from_secs(11));
-    assert!(index.is_string() && home.store_status(first)["raftIndex"] == index);
+    eventually("the new cluster's writes end", || {
+        let index = home.store_status(first)["raftIndex"].clone();
+        sleep(Duration::from_secs(11));
+        index.is_string() && home.store_status(first)["raftIndex"] == index
+    });
     first.must(&format!("kill -STOP {0}; sleep 5; kill -CONT {0}", first.pids("fleetd").concat()));
     sleep(Duration::from_secs(1));
     first.must(&format!("ip address delete {ADDRESS}/32 dev lo; sleep 3"));

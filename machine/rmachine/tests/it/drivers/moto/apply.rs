@@ -189,7 +189,7 @@ fn a_job_applies_the_file_with_nothing_but_its_token() {
 
     let add_user = "sed 's/^users: {/users: { ada: read,/' git/cluster.yaml > git/more.yaml";
     cloud.ok(&format!("{add_user}; CI=true rmachine apply -y git/more.yaml > log 2>&1"));
-    cloud.ok("grep -q 'cluster user add prod ada' log; ! grep -v ' ' log | grep .");
+    cloud.ok("grep -q 'cluster user add --cluster prod ada' log; ! grep -v ' ' log | grep .");
     cloud.ok("test -n \"$(rmachine cluster user add prod ada)\"; rmachine cluster user rm prod ada");
 
     cloud.ok("rmachine kill w");
