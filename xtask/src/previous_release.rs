@@ -31,6 +31,7 @@ pub(crate) fn build() -> Result<()> {
     cargo::run(Command::new("tar").arg("-xf").arg(&archive).current_dir(&source))?;
     let target = source.join("target");
     let mut build = cargo::cargo(["run", "--locked", "--package", "xtask", "--", "image"]);
+    build.env("RUSTC_WRAPPER", cargo::root().join("xtask/rustc-for-releases"));
     cargo::run(build.current_dir(&source).env("CARGO_TARGET_DIR", &target))?;
     collect(&target).with_context(|| format!("could not fill {}", programs().display()))?;
     fs::remove_dir_all(&source).with_context(|| format!("could not remove {}", source.display()))
