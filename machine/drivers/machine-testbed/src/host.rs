@@ -163,6 +163,9 @@ impl System {
             return Some("0");
         } else if command.contains("boot2docker") {
             return None;
+        } else if command.contains("if { test -x ") {
+            // The caller asks whether a program is installed.
+            return Some("yes");
         }
         let system = if self.is_arm.load(Ordering::SeqCst) { "Linux aarch64" } else { "Linux x86_64" };
         Some(if command == "uname -sm" { system } else { "" })
