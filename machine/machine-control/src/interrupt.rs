@@ -15,6 +15,11 @@ use tokio::signal::unix::{SignalKind, signal};
 /// The cancellation that signals set, once they are watched.
 static WATCHED: OnceLock<Cancel> = OnceLock::new();
 
+/// Returns the cancellation that signals set. If they are not watched, nothing sets it.
+pub(crate) fn watched() -> Cancel {
+    WATCHED.get().cloned().unwrap_or_default()
+}
+
 /// Waits until the terminal has a line of input. Fails at Ctrl-C, which would not end a read.
 pub(crate) fn wait_for_input() -> Result<(), DriverError> {
     let stdin = std::io::stdin();

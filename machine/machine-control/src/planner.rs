@@ -9,6 +9,7 @@
 
 use std::io::IsTerminal as _;
 
+use machine_core::driver::Cancel;
 use serde::Serialize;
 
 use crate::confirm::{Answer, ask};
@@ -114,8 +115,17 @@ impl Plan {
         self.question = Some((question, declined));
     }
 
-    /// Prints the plan, and asks if that is needed. Returns `None` after a dry run.
-    pub fn approve(mut self, consent: Consent) -> Result<Option<Approval>, Failure> {
+    /// Prints the plan, and asks if that is needed. Returns `None` after a dry run. Fails if the user has
+    /// interrupted the command, even with `--yes`.
+    pub fn approve(self, consent: Consent) -> Result<Option<Approval>, Failure> {
+        self.approve_unless_cancelled(consent, &crate::interrupt::watched())
+    }
+
+    fn approve_unless_cancelled(
+        mut self,
+        consent: Consent,
+        cancel: &Cancel,
+    ) -> Result<Option<Approval>, Failure> {
         let decision = self.decide(consent, std::io::stdin().is_terminal());
         if decision == Decision::Show && consent.is_json {
             let warnings = self.risks.iter().map(|risk| risk.message.clone()).collect();
@@ -145,6 +155,7 @@ impl Plan {
             Decision::Ask => self.ask()?,
             Decision::Refuse => return Err(self.risks.remove(0)),
         }
+        cancel.check()?;
         Ok(Some(Approval(())))
     }
 
@@ -199,6 +210,15 @@ mod tests {
                 assert_eq!(plan.decide(Consent::new(true, true), is_terminal), Show);
             }
         }
+    }
+
+    #[test]
+    fn an_interrupted_command_gets_no_approval() {
+        let cancel = Cancel::default();
+        let approve = || Plan::default().approve_unless_cancelled(Consent::new(true, false), &cancel);
+        assert!(approve().is_ok_and(|approval| approval.is_some()));
+        cancel.cancel();
+        assert_eq!(approve().expect_err("it was interrupted").code, Failure::INTERRUPTED);
     }
 
     #[test]
