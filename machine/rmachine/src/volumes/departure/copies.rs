@@ -9,6 +9,8 @@ pub(super) struct Affected {
     pub(super) is_lost: bool,
     /// Whether the command must not go ahead until the user has named the volume.
     pub(super) needs_name: bool,
+    /// Whether the volume would be saved by waiting, because a copy that stays can still become current.
+    pub(super) can_catch_up: bool,
 }
 
 impl Affected {
@@ -19,13 +21,24 @@ impl Affected {
         if leaving.is_empty() {
             return None;
         }
-        let is_lost =
-            leaving.len() == volume.copies.len() || leaving.iter().any(|copy| copy.is_indispensable);
-        Some(Self { volume: volume.clone(), is_lost, needs_name: is_lost && !is_accepted })
+        let has_staying_copy = leaving.len() < volume.copies.len();
+        let is_lost = !has_staying_copy || leaving.iter().any(|copy| copy.is_indispensable);
+        Some(Self {
+            volume: volume.clone(),
+            is_lost,
+            needs_name: is_lost && !is_accepted,
+            can_catch_up: is_lost && has_staying_copy,
+        })
     }
 
     pub(super) fn line(&self) -> String {
-        let fate = if self.is_lost { "loses its last current copy" } else { "continues with its other copy" };
+        let fate = if self.is_lost {
+            "loses its last current copy"
+        } else if self.volume.copies.len() == 2 {
+            "continues with only its other copy until a new one is built"
+        } else {
+            "continues with its other copies"
+        };
         format!("volume: {} {fate}; it is on {}", self.volume.name, self.volume.describe_copies())
     }
 }
@@ -50,5 +63,17 @@ mod tests {
         assert_eq!(needs_name(true, &["a"], false), Some(true));
         assert_eq!(needs_name(false, &["a", "b"], false), Some(true));
         assert_eq!(needs_name(true, &["a"], true), Some(false));
+    }
+
+    #[test]
+    fn waiting_helps_only_if_a_copy_stays() {
+        let copies = json!([{ "machine": "a", "is_indispensable": true }, { "machine": "b" }]);
+        let volume = serde_json::from_value(json!({ "copies": copies })).unwrap();
+        let can_catch_up = |leaving: &[&str]| {
+            Affected::of(&volume, |machine| leaving.contains(&machine), false).unwrap().can_catch_up
+        };
+        assert!(can_catch_up(&["a"]));
+        assert!(!can_catch_up(&["b"]));
+        assert!(!can_catch_up(&["a", "b"]));
     }
 }

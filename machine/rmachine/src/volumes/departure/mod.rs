@@ -299,8 +299,14 @@ impl Plan {
         if references.is_empty() {
             return Ok(());
         }
+        let keep = if self.replicated.iter().any(|it| it.needs_name && it.can_catch_up) {
+            "to keep a replicated volume, wait until `rmachine volume ls` shows another current copy; "
+        } else {
+            ""
+        };
+        let flags = references.join(" --destroy-volume ");
         Err(Failure::new(format!("this would destroy data that {users} use: {}", references.join(", ")))
-            .hint(format!("to give it up, add `--destroy-volume {}`", references.join(" --destroy-volume "))))
+            .hint(format!("{keep}to give it up, add `--destroy-volume {flags}`")))
     }
 
     /// Returns the ids of the volumes that the plan restores.
