@@ -51,7 +51,8 @@ impl Contexts {
     /// Returns the context to switch back to, if `name` is one of rmachine's contexts.
     pub(crate) fn previous(&self, name: &str) -> Option<String> {
         let previous = self.meta(name)?["Metadata"][PREVIOUS].as_str()?.to_owned();
-        Some(if self.meta(&previous).is_some() { previous } else { DEFAULT.to_owned() })
+        // A context names itself if it was deleted and recreated while it was the current one.
+        Some(if previous != name && self.meta(&previous).is_some() { previous } else { DEFAULT.to_owned() })
     }
 
     /// Fails if the Docker configuration cannot be read, or if it has a context of this name that rmachine did not

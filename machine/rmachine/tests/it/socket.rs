@@ -191,6 +191,16 @@ fn the_context_comes_and_goes_and_leaves_the_configuration_as_it_was() {
 }
 
 #[test]
+fn a_context_that_was_deleted_and_recreated_can_be_left() {
+    let user = User::new();
+    user.ok(&["use", "m1"]);
+    fs::remove_dir_all(user.home.path().join("config/contexts")).unwrap();
+    user.ok(&["use", "m1"]);
+    let unset = user.run(user.here.command(&["use", "--unset"]));
+    assert!(unset.err.contains("Current Docker context is now \"default\""), "{}", unset.err);
+}
+
+#[test]
 fn a_damaged_configuration_is_left_alone() {
     let user = User::new();
     let file = user.home.path().join("config/config.json");
