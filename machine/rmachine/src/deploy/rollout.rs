@@ -291,7 +291,9 @@ impl Rollout<'_> {
 
     fn explain(&self, service: &Service, fault: Fault) -> Failure {
         let mut failure = Failure::new(format!("service {} {}", service.name, fault.text));
-        if fault.text.contains("No such image") {
+        if fault.text.contains("x509: certificate signed by unknown authority") {
+            failure.hint = "give the machines the registry's CA; see docs/guides/proxies.md".into();
+        } else if fault.text.contains("No such image") {
             failure.hint =
                 "check the image's name; send an image of your own with `rmachine image push`, or give the \
                             machines your registry login with `with-registry-auth`"
@@ -310,7 +312,7 @@ impl Rollout<'_> {
         if failure.code == Failure::INTERRUPTED {
             return failure.hint(format!("stack {stack} is partly deployed, and the same command continues"));
         }
-        failure.report();
+        crate::commands::manual::with_commands(failure).report();
         let undone = undo::perform(self.swarm, self.lock, stack, changes, self.settings).and_then(|()| {
             failure::warn(self.remove_unused_files(false));
             self.lock.edit(self.swarm, |record| {
