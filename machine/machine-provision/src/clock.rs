@@ -8,7 +8,6 @@ use std::time::UNIX_EPOCH;
 use machine_core::driver::{DriverError, Event, Session};
 
 use crate::Shell;
-use crate::owner::holds;
 
 /// The tolerated offset in seconds: half of what `status` allows between two machines.
 const TOLERANCE: i64 = 60;
@@ -29,7 +28,7 @@ pub(crate) fn correct(shell: &Shell, session: &Session<'_>) -> Result<(), Driver
     let Some(offset) = excess_offset(shown, sent, now()) else { return Ok(()) };
     let direction = if offset > 0 { "ahead of" } else { "behind" };
     let difference = format!("{} min {direction} this workstation's", (offset.abs() + 30) / 60);
-    if !should_set(offset, holds(shell, &format!("test -e {SYNCHRONIZED}"))?) {
+    if !should_set(offset, shell.succeeds(&format!("test -e {SYNCHRONIZED}"))?) {
         warn(format!("its clock follows a time server, and is {difference}; check this workstation's clock"));
         return Ok(());
     }

@@ -6,7 +6,7 @@ use machine_core::driver::{DriverError, Event, MachineDir, Session};
 use machine_core::ignition::settings_mode;
 
 use crate::install::{DROP_INS, File, UNIT, files};
-use crate::owner::{self, Claim, holds};
+use crate::owner::{self, Claim};
 use crate::shell::quote;
 use crate::{Shell, clock};
 
@@ -32,7 +32,7 @@ pub fn mark_our_image(machine: &MachineDir) -> Result<(), DriverError> {
 /// Returns whether a host runs our image. If release 0.4.0 installed a second copy of the daemons on the host, the host
 /// keeps that copy and does not count as running our image.
 pub(crate) fn is_on(shell: &Shell) -> Result<bool, DriverError> {
-    holds(shell, &format!("grep -qsx ID=rmachine /etc/os-release && test ! -e /etc/systemd/system/{UNIT}"))
+    shell.succeeds(&format!("grep -qsx ID=rmachine /etc/os-release && test ! -e /etc/systemd/system/{UNIT}"))
 }
 
 pub(crate) fn adopt(
@@ -41,7 +41,7 @@ pub(crate) fn adopt(
     ignition: &[u8],
     session: &Session<'_>,
 ) -> Result<(), DriverError> {
-    if claim != Claim::Installed && holds(shell, "grep -q '^[^ ]* /var tmpfs ' /proc/mounts")? {
+    if claim != Claim::Installed && shell.succeeds("grep -q '^[^ ]* /var tmpfs ' /proc/mounts")? {
         return Err(DriverError::check("the computer runs our image from memory, and would lose its keys at its next boot")
             .hint("install it with `rmachine create -d metal`, or serve it as a diskless worker with `rmachine pxe serve`"));
     }
@@ -98,7 +98,7 @@ fn set_identity(shell: &Shell, machine: &MachineDir) -> Result<(), DriverError> 
     let name = quote(&machine.name.host_name());
     shell.root(&format!("echo {name} > /etc/hostname && hostname {name}"))?;
     let id = machine.id.simple();
-    if !holds(shell, &format!("grep -qx {id} /etc/machine-id"))? {
+    if !shell.succeeds(&format!("grep -qx {id} /etc/machine-id"))? {
         shell.write("/etc/machine-id", 0o444, format!("{id}\n").as_bytes())?;
         shell.root("systemctl try-restart hostos-update.service")?;
     }

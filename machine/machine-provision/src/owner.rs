@@ -66,14 +66,13 @@ impl Installation {
     fn read(shell: &Shell, machine: &MachineDir) -> Result<Self, DriverError> {
         let mut found = Self {
             owner_id: owner_id(shell)?,
-            is_cluster_member: holds(
-                shell,
-                "test -d /var/lib/fleet/tls && systemctl is-enabled fleet.service",
-            )?,
+            is_cluster_member: shell
+                .succeeds("test -d /var/lib/fleet/tls && systemctl is-enabled fleet.service")?,
             ..Self::default()
         };
         found.was_adopted_here = machine.store.join(ADOPTED).join(&found.owner_id).is_file();
-        if holds(shell, &format!("test -e /etc/systemd/system/{UNIT}"))? || crate::our_image::is_on(shell)? {
+        if shell.succeeds(&format!("test -e /etc/systemd/system/{UNIT}"))? || crate::our_image::is_on(shell)?
+        {
             found.engine_ca = read_certificate(shell, "/etc/docker/ca.pem")?;
             found.known_as = holder_of(&read_certificate(shell, "/etc/docker/server.pem")?, machine);
         }
@@ -220,12 +219,6 @@ fn holder_of(certificate: &str, machine: &MachineDir) -> Option<String> {
         fs::read_to_string(entry.path().join("server.pem")).is_ok_and(|text| text.trim() == certificate)
     })?;
     Some(holder.file_name().to_string_lossy().into_owned())
-}
-
-/// Evaluates a shell condition on the host. The remote command prints the result instead of returning it as an exit
-/// code, because a failure code could be confused with a broken session.
-pub(crate) fn holds(shell: &Shell, condition: &str) -> Result<bool, DriverError> {
-    Ok(shell.root(&format!("if {condition} >/dev/null; then echo yes; else echo no; fi"))?.ends_with("yes"))
 }
 
 /// Returns the certificate in a file on the host, ignoring any output of login scripts. Returns an empty string if the
