@@ -12,7 +12,7 @@ const VERSION: &str = env!("CARGO_PKG_VERSION");
 const USER: u32 = 1000;
 
 /// The packages of `cargo xtask release`.
-fn packages() -> Result<PathBuf> {
+pub(crate) fn packages() -> Result<PathBuf> {
     let dir = std::env::var_os("RMACHINE_PACKAGES")
         .context("no packages: run `cargo xtask release`, and name them")?;
     Ok(dir.into())

@@ -22,7 +22,10 @@ pub(super) struct Story {
 }
 
 const MACHINE: Story = Story { page: README, sections: &["Run Docker on your workstation"] };
-const CLUSTER: Story = Story { page: README, sections: &["Lose a server, and keep the data"] };
+const CLUSTER: Story = Story {
+    page: README,
+    sections: &["Lose a server, and keep the data", "Run a systemd unit across machines"],
+};
 const KUBERNETES: Story = Story { page: README, sections: &["Run Kubernetes"] };
 const PROJECT: Story =
     Story { page: FIRST_HOUR, sections: &["Create a machine", "Run a Compose project", "Day to day"] };
@@ -49,9 +52,12 @@ fn readme_machine() -> Result<()> {
     MACHINE.run()
 }
 
+/// Runs the main story with nothing but the release's archive, so that no variable names the image.
 #[test]
 fn readme_cluster() -> Result<()> {
-    CLUSTER.run()
+    CLUSTER.run_with(&[], |here, section| {
+        if section == CLUSTER.sections[0] { here.install(&crate::install::packages()?) } else { Ok(()) }
+    })
 }
 
 #[test]
@@ -94,10 +100,10 @@ impl Story {
     pub(super) fn run_with(
         &self,
         variables: &[(&str, &str)],
-        mut prepare: impl FnMut(&Workstation, &str) -> Result<()>,
+        mut prepare: impl FnMut(&mut Workstation, &str) -> Result<()>,
     ) -> Result<()> {
         let hub = Hub::start()?;
-        let here = Workstation::unprivileged()?;
+        let mut here = Workstation::unprivileged()?;
         let kubernetes = here.add_kubernetes()?;
         here.sh("mkdir empty")?;
         let mut differences = Vec::new();
@@ -105,7 +111,7 @@ impl Story {
         for block in self.blocks()? {
             if block.section != section {
                 section.clone_from(&block.section);
-                prepare(&here, &section)?;
+                prepare(&mut here, &section)?;
             }
             let location = format!("{}:{}", self.page, block.line);
             if let Some(reason) = block.not_run {
