@@ -22,7 +22,7 @@ pub(crate) fn named_or_current(
     let names = Vec::from_iter(cluster::all(context)?.into_iter().map(|cluster| cluster.name));
     match names.as_slice() {
         [] => Err(Failure::new("there is no cluster")
-            .hint("create one with `rmachine create --cluster NAME worker1 worker2 worker3`")),
+            .hint("create one with `rmachine create --cluster NAME m1 m2 m3`")),
         [only] => Ok(only.clone()),
         several => {
             let name = of_docker(context).filter(|name| several.contains(name)).ok_or_else(|| {

@@ -15,7 +15,7 @@ mod power;
 mod restore;
 mod rm;
 mod updates;
-mod user;
+pub(super) mod user;
 
 use std::process::ExitCode;
 use std::time::Duration;

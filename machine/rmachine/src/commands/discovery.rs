@@ -62,8 +62,9 @@ struct Config {
 }
 
 fn life(text: &str) -> Result<Duration, &'static str> {
-    let life = go_duration::parse(text).ok().filter(|life| (1..=8760 * 3600).contains(&life.as_secs()));
-    life.ok_or("use a duration from 1s to 8760h, such as 30m or 48h")
+    let life =
+        super::cluster::user::duration(text).ok().filter(|life| (1..=8760 * 3600).contains(&life.as_secs()));
+    life.ok_or("use a duration from 1s to 365d, such as 30m or 48h")
 }
 
 #[derive(Debug, Args)]

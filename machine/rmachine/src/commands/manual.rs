@@ -23,7 +23,7 @@ const INSTALLED: &str = "share/doc/rmachine/manual";
 const IN_SOURCE: &str = "docs/";
 const INDEX: &str = "README";
 /// What a page's name may leave out, in the order of preference.
-const SECTIONS: [&str; 4] = ["", "guides/", "start/", "reference/"];
+const SECTIONS: [&str; 5] = ["", "guides/", "start/", "reference/", "commands/rmachine-"];
 
 /// Flags of `manual`.
 #[derive(Debug, Args)]
@@ -41,7 +41,9 @@ pub(crate) fn run(_: &Context, args: &Manual) -> Result<ExitCode, Failure> {
             .hint("it comes with the package, the archive and `cargo xtask install`")
     })?;
     let page = args.page.as_deref().unwrap_or(INDEX);
-    let name = page.strip_prefix(IN_SOURCE).unwrap_or(page).trim_end_matches(".md");
+    // A link that is copied from a printed page may name a section.
+    let path = page.split_once('#').map_or(page, |(path, _)| path);
+    let name = path.strip_prefix(IN_SOURCE).unwrap_or(path).trim_end_matches(".md");
     let mut candidates = SECTIONS.iter().map(|section| directory.join(format!("{section}{name}.md")));
     let Some(markdown) = candidates.find(|file| file.is_file()) else {
         return Err(Failure::new(format!("the manual has no page `{page}`"))

@@ -36,7 +36,8 @@ pub(crate) struct Rm {
     /// Names of machines
     #[arg(value_name = "NAME", required = true)]
     names: Vec<String>,
-    /// Remove the local files even if the driver cannot remove the machine; implies -y
+    /// Remove the machine even if volumes that services use are lost, and its local files even if the driver fails;
+    /// implies -y
     #[arg(long, short)]
     force: bool,
     #[command(flatten)]

@@ -42,7 +42,7 @@ enum Action {
     Backups(restore::Backups),
     /// Restore a volume from a backup
     Restore(restore::Restore),
-    /// Forget a volume whose data is lost, so that its services start empty
+    /// Give up a lost volume, or delete both copies of a replicated volume
     Rm(Remove),
 }
 
@@ -80,7 +80,7 @@ struct Backup {
 
 #[derive(Debug, Args)]
 struct Remove {
-    /// Volume to forget: NAME, NAME@MACHINE or its id
+    /// Volume to remove: NAME, NAME@MACHINE or its id
     volume: String,
     /// The volume's name again, instead of typing it at the prompt
     #[arg(long, value_name = "VOLUME")]

@@ -15,7 +15,7 @@ struct Installation {
 }
 
 impl Installation {
-    /// Installs the program with a manual of two pages.
+    /// Installs the program with a manual of three pages.
     fn new() -> Self {
         let installation = Self { prefix: tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap() };
         fs::create_dir(installation.path("bin")).unwrap();
@@ -25,6 +25,8 @@ impl Installation {
         fs::write(manual.join("README.md"), "# Index\n").unwrap();
         fs::write(manual.join("reference/engine.md"), PAGE).unwrap();
         fs::write(manual.join("reference/engine.html"), "<h1>Engine</h1>").unwrap();
+        fs::create_dir(manual.join("commands")).unwrap();
+        fs::write(manual.join("commands/rmachine-create.md"), "# rmachine create\n").unwrap();
         installation
     }
 
@@ -47,6 +49,8 @@ fn a_page_opens_in_the_browser_or_is_printed() {
     assert_eq!(here.run("manual reference/engine").out, PAGE);
     assert_eq!(here.run("manual docs/reference/engine.md").out, PAGE);
     assert_eq!(here.run("manual engine").out, PAGE);
+    assert_eq!(here.run("manual engine.md#limits").out, PAGE);
+    assert_eq!(here.run("manual create").out, "# rmachine create\n");
     let missing = here.run("manual engines");
     assert_eq!(missing.code, 1);
     assert!(missing.err.starts_with("error: the manual has no page `engines`"), "{}", missing.err);

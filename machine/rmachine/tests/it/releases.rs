@@ -225,7 +225,7 @@ fn a_channel_is_signed_by_either_key_of_the_store() {
     let is_signed_by = |keys| PublicKey::any_signed(keys, &read("stable.json"), &read("stable.json.sig"));
 
     assert!(
-        publish("signing.pem", &["--image", "1.0.0", "--version", "1.1.0", "--disk"])
+        publish("signing.pem", &["--image", "1.0.0", "--version", "1.1.0", "--disk", "--valid-days", "30"])
             .starts_with("stable vm 1.1.0-")
     );
     assert!(is_signed_by(&keys[..1]) && read("1.1.0/vm/disk.qcow2.gz").starts_with(&[0x1f, 0x8b]));

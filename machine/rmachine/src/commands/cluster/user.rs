@@ -95,7 +95,7 @@ struct Add {
 }
 
 /// Parses a duration in Go's syntax, or in whole days.
-pub(super) fn duration(text: &str) -> Result<Duration, &'static str> {
+pub(crate) fn duration(text: &str) -> Result<Duration, &'static str> {
     let days = text.strip_suffix('d').and_then(|days| days.parse::<u16>().ok());
     let days = days.map(|days| Duration::from_secs(u64::from(days) * 86_400));
     days.or_else(|| go_duration::parse(text).ok()).ok_or("use a duration such as 30d, 8h or 15m")

@@ -39,8 +39,8 @@ pub(super) struct Publish {
     #[arg(long, value_name = "VERSION")]
     minimum_version: Option<Version>,
     /// Number of days until the release index expires
-    #[arg(long, value_name = "DAYS", value_parser = clap::value_parser!(u32).range(1..))]
-    valid_days: Option<u32>,
+    #[arg(long, alias = "valid-days", value_parser = clap::value_parser!(u32).range(1..))]
+    days: Option<u32>,
     /// Withdraw this version instead of adding a release
     #[arg(long, value_name = "VERSION", conflicts_with = "Addition")]
     withdraw: Option<Version>,
@@ -102,7 +102,7 @@ pub(super) fn run(context: &Context, args: &Publish) -> Result<(), Failure> {
         .releases()
         .map(|(arch, entry)| (arch.release_directory(entry.flavor), entry.id()))
         .collect();
-    publisher.commit(&keys, args.valid_days.map(|days| u64::from(days) * 86_400)).map_err(not_published)?;
+    publisher.commit(&keys, args.days.map(|days| u64::from(days) * 86_400)).map_err(not_published)?;
     for (directory, id) in offered {
         say!("{} {directory} {id}", args.channel);
     }
