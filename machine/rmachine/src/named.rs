@@ -8,7 +8,9 @@ use std::time::Duration;
 use clap::ArgMatches;
 use machine_cluster::{joined, moved};
 use machine_control::context::Context;
+use machine_control::failure::Failure;
 use machine_control::machine::Machine;
+use machine_store::StoreError;
 use machine_types::{MachineName, State};
 
 /// The commands whose machine names are looked up first, because they also work on a machine that joined a cluster by
@@ -78,6 +80,16 @@ pub(crate) fn look_up(context: &Context, names: &[MachineName]) {
     for cluster in names.iter().map(cluster_of).collect::<BTreeSet<_>>() {
         joined::pin_managers(context, &cluster);
     }
+}
+
+/// Adds a hint if a command has failed because one of `names` is a cluster's name instead of a machine's.
+pub(crate) fn explain(context: &Context, names: &[MachineName], failure: Failure) -> Failure {
+    let is_mistaken = |name: &&MachineName| {
+        let missing = StoreError::NoMachine(name.to_string()).to_string();
+        failure.message.contains(&missing) && context.store.cluster(name).exists()
+    };
+    let Some(name) = names.iter().find(is_mistaken) else { return failure };
+    failure.hint(format!("`{name}` is a cluster: write `--cluster {name}`, or name one of its machines"))
 }
 
 #[cfg(test)]

@@ -82,7 +82,7 @@ macro_rules! commands {
             match &cli.command {
                 $(Command::$name(args) => {
                     let run: fn(&Context, &$args) -> Result<ExitCode, Failure> = $run;
-                    run(&context, args)
+                    run(&context, args).map_err(|failure| crate::named::explain(&context, names, failure))
                 })*
             }
         }

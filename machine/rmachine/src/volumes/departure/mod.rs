@@ -294,7 +294,6 @@ impl Plan {
         let unnamed = self.entries.iter().filter(|it| fates::needs_name(&it.status, it.terms, it.fate));
         let mut references = Vec::from_iter(unnamed.map(|entry| entry.reference.clone()));
         references.extend(self.replicated.iter().filter(|it| it.needs_name).map(|it| it.volume.name.clone()));
-        let users = if references.is_empty() { "containers" } else { "services" };
         references.extend(self.plain.iter().filter(|volume| volume.needs_name).map(PlainVolume::reference));
         if references.is_empty() {
             return Ok(());
@@ -305,7 +304,7 @@ impl Plan {
             ""
         };
         let flags = references.join(" --destroy-volume ");
-        Err(Failure::new(format!("this would destroy data that {users} use: {}", references.join(", ")))
+        Err(Failure::new(format!("this would destroy the data of {}", references.join(", ")))
             .hint(format!("{keep}to give it up, add `--destroy-volume {flags}`")))
     }
 
