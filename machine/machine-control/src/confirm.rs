@@ -16,12 +16,17 @@ pub enum Answer {
 
 /// Asks a question and reads the answer from standard input. Only an answer that begins with `y` confirms.
 pub fn ask(question: &str) -> Result<bool, Failure> {
-    eprint!("{question} (y/n): ");
+    Ok(prompt(&format!("{question} (y/n): "))?.to_lowercase().starts_with('y'))
+}
+
+/// Shows `text`, and returns the next line of standard input. Fails at Ctrl-C.
+pub fn prompt(text: &str) -> Result<String, Failure> {
+    eprint!("{text}");
     crate::interrupt::wait_for_input()?;
     let mut answer = String::new();
     let read = std::io::stderr().flush().and_then(|()| std::io::stdin().lock().read_line(&mut answer));
     read.map_err(|error| Failure::because("could not ask", &error))?;
-    Ok(answer.to_lowercase().starts_with('y'))
+    Ok(answer)
 }
 
 /// Succeeds if a flag or the user at the terminal confirms. Otherwise returns `refusal`, whose hint names the flag.

@@ -1,7 +1,7 @@
 //! Turns Ctrl-C and SIGTERM into cancellation. The first signal asks the command to clean up and exit, and the second
 //! terminates the program immediately.
 
-use std::io::IsTerminal as _;
+use std::io::{IsTerminal as _, Write as _};
 use std::os::fd::AsFd as _;
 use std::sync::OnceLock;
 use std::thread;
@@ -56,8 +56,11 @@ pub(crate) fn watch(cancel: &Cancel) {
                 if turn > 0 {
                     std::process::exit(130);
                 }
-                eprintln!("interrupted: cleaning up (press Ctrl-C again to leave at once)");
+                // The same Ctrl-C may have ended a program such as `tee` that reads standard error. The lock keeps this
+                // line ahead of what the cancelled command prints.
+                let mut stderr = std::io::stderr().lock();
                 cancel.cancel();
+                let _ = writeln!(stderr, "interrupted: cleaning up (press Ctrl-C again to leave at once)");
             }
         });
     });

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use machine_cluster::moved;
+use machine_control::confirm::prompt;
 use machine_control::context::Context;
 use machine_control::failure::Failure;
 use machine_types::MachineName;
@@ -203,14 +204,7 @@ fn confirm_name(
 ) -> Result<(), Failure> {
     let typed = match confirmation {
         Some(word) => word.to_owned(),
-        None => {
-            eprint!("Type the volume's name to go ahead: ");
-            let mut line = String::new();
-            std::io::stdin()
-                .read_line(&mut line)
-                .map_err(|error| Failure::because("could not ask", &error))?;
-            line.trim().to_owned()
-        }
+        None => prompt("Type the volume's name to go ahead: ")?.trim().to_owned(),
     };
     if !is_named(&typed) {
         return Err(Failure::new(format!("volume {name} is unchanged, because its name was not confirmed"))

@@ -105,18 +105,18 @@ impl<'a> Volumes<'a> {
     pub(crate) fn start_move(&self, id: &str, to: &str) -> Result<Vec<Volume>, Failure> {
         let mut request = MoveRequest::default();
         to.clone_into(&mut request.to);
-        self.call(Method::POST, &format!("/volumes/{id}/move"), &json!(request), CHANGE_TIMEOUT)
+        self.change(Method::POST, &format!("/volumes/{id}/move"), &json!(request))
     }
 
     /// Continues a replicated volume with its copy on this machine, although it may be stale.
     pub(crate) fn promote(&self, id: &str, machine: &str) -> Result<(), Failure> {
         let path = format!("/volumes/{id}/promote");
-        self.call::<Value>(Method::POST, &path, &json!({ "to": machine }), CHANGE_TIMEOUT).map(drop)
+        self.change::<Value>(Method::POST, &path, &json!({ "to": machine })).map(drop)
     }
 
     /// Starts a restore, and returns the volumes that it fills.
     pub(crate) fn start_restore(&self, id: &str, request: &RestoreRequest) -> Result<Vec<Volume>, Failure> {
-        self.call(Method::POST, &format!("/volumes/{id}/restore"), &json!(request), CHANGE_TIMEOUT)
+        self.change(Method::POST, &format!("/volumes/{id}/restore"), &json!(request))
     }
 
     /// Requests a backup, and returns the time of the request on the cluster's clock.
@@ -133,7 +133,7 @@ impl<'a> Volumes<'a> {
 
     /// Removes a volume's record, so that its services start on a new, empty volume.
     pub(crate) fn forget(&self, id: &str) -> Result<(), Failure> {
-        self.call::<Value>(Method::DELETE, &format!("/volumes/{id}"), &Value::Null, CHANGE_TIMEOUT).map(drop)
+        self.change::<Value>(Method::DELETE, &format!("/volumes/{id}"), &Value::Null).map(drop)
     }
 
     /// Returns the backups of a volume, the oldest first.
@@ -180,6 +180,12 @@ impl<'a> Volumes<'a> {
     /// Formats a command of `rmachine volume` for a hint.
     pub(crate) fn command(&self, words: &str) -> String {
         format!("`rmachine volume {words} --cluster {}`", self.cluster)
+    }
+
+    /// Requests a change to a volume's data or place, unless the user has interrupted the command.
+    fn change<T: DeserializeOwned>(&self, method: Method, path: &str, body: &Value) -> Result<T, Failure> {
+        self.context.cancel().check()?;
+        self.call(method, path, body, CHANGE_TIMEOUT)
     }
 
     fn call<T: DeserializeOwned>(

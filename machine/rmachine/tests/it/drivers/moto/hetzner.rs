@@ -26,7 +26,7 @@ fn a_cluster_is_closed_until_a_port_is_opened_and_follows_its_workstation() {
     cloud.ok(&format!("rmachine ssh b '{IMPORT_BUSYBOX}'"));
     cloud.eventually(
         "rmachine ssh a docker service create -d --no-resolve-image --name web --constraint node.hostname==b -p 80:80 \
-         box busybox httpd -f -h /bin",
+         --mount source=pages,target=/pages box busybox httpd -f -h /bin",
     );
     cloud.eventually(
         "rmachine status --cluster prod 2>&1 | grep '.web. publishes 80/tcp, which the firewall closes'",
@@ -45,6 +45,8 @@ fn a_cluster_is_closed_until_a_port_is_opened_and_follows_its_workstation() {
     prints("rmachine status --cluster prod", "admitting this workstation's address");
     cloud.ok("rmachine cluster port rm prod 2379");
     prints("rmachine status --cluster prod", "admitting this workstation's address");
+    a_volume_stays_if_ctrl_c_precedes_the_answer(&cloud);
+    prints("! rmachine status prod", "write `--cluster prod`");
     assert_eq!(
         cloud.ok("rmachine cluster port ls prod 2>&1 | awk 'NR > 1 { print $1, $2 }'"),
         "22/tcp anywhere\n80/tcp anywhere\n2376/tcp anywhere\n\
@@ -60,6 +62,17 @@ fn a_cluster_is_closed_until_a_port_is_opened_and_follows_its_workstation() {
     for collection in ["servers", "ssh_keys", "firewalls", "networks", "placement_groups"] {
         prints(&format!("curl -sS $HCLOUD_ENDPOINT/{collection}"), &format!("{{\"{collection}\": []}}"));
     }
+}
+
+/// A command that has had to reopen the firewall catches Ctrl-C, instead of being killed by it.
+fn a_volume_stays_if_ctrl_c_precedes_the_answer(cloud: &Cloud) {
+    cloud.ok(r#"rmachine cluster port rm prod 2379; mkfifo input; : > asked
+        env --default-signal=INT rmachine volume rm pages < input 2>> asked & pid=$!
+        exec 3> input
+        await() { timeout 60 sh -c "until grep -q '$1' asked; do sleep 0.1; done"; }
+        await 'to go ahead'; kill -INT $pid; await interrupted; echo pages >&3
+        code=0; wait $pid || code=$?; cat asked; test $code = 130"#);
+    cloud.prints("rmachine volume ls", "pages");
 }
 
 #[test]
