@@ -433,9 +433,11 @@ fn status_shows_what_machines_and_members_report_until_it_ends() {
     set(vec![json!({ "kind": "lag", "cause": "it lags", "remedy": "`mend`" })], vec!["alarm:NOSPACE "]);
     let status = || demo.here.run(&["status", "--cluster", "demo"]).out;
     let lines = ["problem: `b`: it lags; `mend`\n", "problem: the kv of `b` reports: alarm:NOSPACE\n"];
-    assert!(lines.iter().all(|line| status().contains(line)), "{}", status());
+    let during = status();
+    assert!(lines.iter().all(|line| during.contains(line)), "{during}");
     set(Vec::new(), Vec::new());
-    assert!(!lines.iter().any(|line| status().contains(line)), "{}", status());
+    let after = status();
+    assert!(!lines.iter().any(|line| after.contains(line)), "{after}");
 }
 
 #[test]
