@@ -57,17 +57,26 @@ pub fn follow(context: &Context, machine: &Machine) -> Result<(), Failure> {
     if !has_moved(machine) {
         return Ok(());
     }
-    let (mut machine, _lock) = locked(context, &machine.record.name)?;
-    // Check again under the lock, because another command may have renewed the certificate meanwhile.
-    if machine.state(STATE_TIMEOUT)? == State::Running && has_moved(&machine) {
-        certify(context, &mut machine)?;
-    }
-    Ok(())
+    context.aside(|context| {
+        let (mut machine, _lock) = locked(context, &machine.record.name)?;
+        // Check again under the lock, because another command may have renewed the certificate meanwhile.
+        if machine.state(STATE_TIMEOUT)? == State::Running && has_moved(&machine) {
+            certify(context, &mut machine)?;
+        }
+        Ok(())
+    })
 }
 
 /// Makes a cluster's members reachable from this workstation again, and syncs the list of machines. The caller must
 /// hold no lock. Failures are printed as warnings.
 pub fn follow_cluster(context: &Context, name: &MachineName) {
+    context.aside(|context| {
+        follow_members(context, name);
+        roster::sync(context, name);
+    });
+}
+
+fn follow_members(context: &Context, name: &MachineName) {
     find_members(context, name);
     let machines = cluster::all_machines(context, name).unwrap_or_default();
     let names: Vec<MachineName> = machines
@@ -112,7 +121,6 @@ pub fn follow_cluster(context: &Context, name: &MachineName) {
     if is_shut_out.into_inner() {
         admit(context, name);
     }
-    roster::sync(context, name);
 }
 
 /// Opens the members' firewalls if they block this workstation, and returns whether they were blocking it. Takes no
@@ -134,7 +142,7 @@ pub(crate) fn admit_workstation(context: &Context, name: &MachineName) -> bool {
 
 fn admit(context: &Context, name: &MachineName) {
     Printer::new(name).step("admitting this workstation's address in the members' firewalls");
-    firewall::update(context, name);
+    context.aside(|context| firewall::update(context, name));
 }
 
 /// Returns whether a running machine's firewall keeps this workstation out.

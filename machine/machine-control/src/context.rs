@@ -63,11 +63,21 @@ impl Context {
 
     /// Returns the cancellation flag. After the first call, Ctrl-C sets the flag instead of ending the program.
     pub fn cancel(&self) -> &Cancel {
-        self.cancel.get_or_init(|| {
-            let cancel = Cancel::default();
-            interrupt::watch(&cancel);
-            cancel
-        })
+        self.cancel.get_or_init(interrupt::catch)
+    }
+
+    /// Runs work that a command does on the side, such as reopening a firewall. The work may catch Ctrl-C in order to
+    /// clean up, but the command does not inherit that: unless the command catches Ctrl-C itself, it ends the program.
+    pub fn aside<T>(&self, work: impl FnOnce(&Self) -> T) -> T {
+        if self.cancel.get().is_some() {
+            return work(self);
+        }
+        let own = Self { store: self.store.clone(), certs: self.certs.clone(), cancel: OnceLock::new() };
+        let result = work(&own);
+        if own.cancel.get().is_some() {
+            interrupt::release();
+        }
+        result
     }
 
     /// Locks a machine against changes by other commands. Waits up to ten seconds for the lock.

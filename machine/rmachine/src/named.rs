@@ -89,7 +89,7 @@ pub(crate) fn explain(context: &Context, names: &[MachineName], failure: Failure
         failure.message.contains(&missing) && context.store.cluster(name).exists()
     };
     let Some(name) = names.iter().find(is_mistaken) else { return failure };
-    failure.hint(format!("`{name}` is a cluster: write `--cluster {name}`, or name one of its machines"))
+    failure.hint(format!("`{name}` is a cluster, whose machines `rmachine status --cluster {name}` lists"))
 }
 
 #[cfg(test)]

@@ -78,7 +78,7 @@ macro_rules! commands {
 
         pub(crate) fn dispatch(cli: Cli, names: &[MachineName]) -> Result<ExitCode, Failure> {
             let context = cli.global.context()?;
-            crate::named::look_up(&context, names);
+            context.aside(|context| crate::named::look_up(context, names));
             match &cli.command {
                 $(Command::$name(args) => {
                     let run: fn(&Context, &$args) -> Result<ExitCode, Failure> = $run;

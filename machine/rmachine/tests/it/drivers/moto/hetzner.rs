@@ -45,8 +45,8 @@ fn a_cluster_is_closed_until_a_port_is_opened_and_follows_its_workstation() {
     prints("rmachine status --cluster prod", "admitting this workstation's address");
     cloud.ok("rmachine cluster port rm prod 2379");
     prints("rmachine status --cluster prod", "admitting this workstation's address");
-    a_volume_stays_if_ctrl_c_precedes_the_answer(&cloud);
-    prints("! rmachine status prod", "write `--cluster prod`");
+    ctrl_c_ends_a_command_that_has_reopened_the_firewall(&cloud);
+    prints("! rmachine status prod", "`rmachine status --cluster prod`");
     assert_eq!(
         cloud.ok("rmachine cluster port ls prod 2>&1 | awk 'NR > 1 { print $1, $2 }'"),
         "22/tcp anywhere\n80/tcp anywhere\n2376/tcp anywhere\n\
@@ -64,14 +64,14 @@ fn a_cluster_is_closed_until_a_port_is_opened_and_follows_its_workstation() {
     }
 }
 
-/// A command that has had to reopen the firewall catches Ctrl-C, instead of being killed by it.
-fn a_volume_stays_if_ctrl_c_precedes_the_answer(cloud: &Cloud) {
+/// A command catches Ctrl-C while it reopens the firewall, but must not ignore it afterwards.
+fn ctrl_c_ends_a_command_that_has_reopened_the_firewall(cloud: &Cloud) {
     cloud.ok(r#"rmachine cluster port rm prod 2379; mkfifo input; : > asked
         env --default-signal=INT rmachine volume rm pages < input 2>> asked & pid=$!
         exec 3> input
-        await() { timeout 60 sh -c "until grep -q '$1' asked; do sleep 0.1; done"; }
-        await 'to go ahead'; kill -INT $pid; await interrupted; echo pages >&3
-        code=0; wait $pid || code=$?; cat asked; test $code = 130"#);
+        timeout 60 sh -c "until grep -q 'to go ahead' asked; do sleep 0.1; done"
+        kill -INT $pid; timeout 60 tail --pid $pid -f asked; grep -q admitting asked
+        code=0; wait $pid || code=$?; test $code = 130"#);
     cloud.prints("rmachine volume ls", "pages");
 }
 
