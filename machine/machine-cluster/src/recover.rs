@@ -139,9 +139,10 @@ fn plan(managers: &Cluster, quorum: &Quorum, from: &MachineName) -> Plan {
     let name = &managers.name;
     let others: Vec<&str> =
         managers.members.keys().filter(|it| *it != from).map(MachineName::as_str).collect();
+    let others = if others.is_empty() { String::new() } else { format!(" ({})", others.join(", ")) };
     let what = format!(
-        "{quorum}. Cluster `{name}` continues with what `{from}` has; {} leave it, and what only they know is lost",
-        if others.is_empty() { "all other managers".to_owned() } else { others.join(", ") }
+        "{quorum}. Cluster `{name}` continues with what `{from}` has; all other managers{others} leave it, and what only \
+         they know is lost"
     );
     let hint = format!(
         "{}; to recover in any case: `rmachine cluster recover --cluster {name} --from {from} -f`",
@@ -249,7 +250,9 @@ fn restart(
         eprintln!("warning: `{}` has newer data than `{from}`; only its revocations are kept", newer.machine);
     }
     let lost: Vec<MachineName> = managers.members.keys().filter(|other| *other != from).cloned().collect();
-    let machines = lost.iter().filter_map(|other| record.members[other].machine).collect();
+    let known = record.members.iter().filter_map(|(name, it)| joined::fleet_id(context, name, it)).collect();
+    let unknown = survivors.newest().admissions.managers_besides(&known).map(joined::record_id);
+    let machines = lost.iter().filter_map(|other| record.members[other].machine).chain(unknown).collect();
     let has_credentials = data.admissions.has_applications() || !data.admissions.users().present.is_empty();
     let note = Note { arguments: format!("--from {from}"), machines, has_credentials, ca: None };
 

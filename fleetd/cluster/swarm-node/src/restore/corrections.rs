@@ -218,6 +218,11 @@ impl Admissions {
         self.get(&format!("{ROLES}{id}")).or_else(certified) == Some(MemberRole::Worker)
     }
 
+    /// Returns the ids of the managers that are not among `machines`.
+    pub fn managers_besides<'a>(&'a self, machines: &'a BTreeSet<String>) -> impl Iterator<Item = &'a str> {
+        self.below(MANAGERS).filter(|id| !machines.contains(*id) && !self.is_worker(id))
+    }
+
     /// Keeps what the present store says about volumes. They are not restored with the store, so they are still there.
     fn keep_volumes(&mut self, stored: &Self) {
         let is_inventory = |key: &&str| {
@@ -265,9 +270,12 @@ impl Admissions {
     /// Removes the machines of the backup that are not members now, and readmits those that have joined again.
     fn keep_removals(&mut self, backup: &Self, present: &Present) {
         let stored = &present.admissions;
+        // A manager that the workstation does not know gets no new store, and would go on serving the old one.
+        let unknown = stored.managers_besides(&present.machines);
+        let lost: BTreeSet<&str> = present.lost.iter().map(String::as_str).chain(unknown).collect();
         let is_member = |id: &str| {
             let is_known = stored.has(MEMBERS, id) || present.machines.contains(id);
-            is_known && !stored.is_removed(id) && !present.lost.contains(id)
+            is_known && !stored.is_removed(id) && !lost.contains(id)
         };
         self.entries.retain(|key, _| !keys::removed_id(key).is_some_and(is_member));
         let marks = stored.entries.iter().filter(|(key, _)| keys::removed_id(key).is_some());
@@ -276,9 +284,8 @@ impl Admissions {
         // A node that has left stays in the list of nodes until `docker node rm`.
         let unlisted = backup.below(MEMBERS).chain(backup.below(NODES)).filter(|id| !stored.has(NODES, id));
         let marked = backup.below(MEMBERS).filter(|id| stored.is_removed(id));
-        let lost = present.lost.iter().map(String::as_str);
         let candidates: BTreeSet<&str> =
-            backup.below(MANAGERS).chain(unlisted).chain(marked).chain(lost).collect();
+            backup.below(MANAGERS).chain(unlisted).chain(marked).chain(lost.iter().copied()).collect();
         for id in candidates.into_iter().filter(|id| !is_member(id)) {
             let records = [backup, stored].map(|keys| keys.get::<Member>(&format!("{MEMBERS}{id}")));
             for issued in records.into_iter().flatten().flat_map(|member| member.certificates) {

@@ -115,6 +115,8 @@ fn a_recovery_removes_the_lost_managers_and_changes_nothing_else() {
     ]);
     let lost = ["b".to_owned()].into();
     let next = own.corrected(&Present { lost, ..present(own.clone(), &["a", "b"]) }).admissions;
+    // `rmachine rm` without a quorum removes a manager only from the workstation's record.
+    assert_eq!(own.corrected(&present(own.clone(), &["a"])).admissions, next);
     let expected = keys(&[
         (TOKENS, "worker", "token"),
         (MEMBERS, "a", &member("a", "0a")),
