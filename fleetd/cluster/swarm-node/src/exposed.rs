@@ -1,5 +1,5 @@
-//! Marks in the store that say which keys should be replaced. `rmachine status --cluster` shows them, and
-//! `rmachine cluster rotate` deletes them.
+//! Marks in the store that say which keys should be replaced. `rmachine status --cluster` shows them
+//! until that is done.
 
 use anyhow::Result;
 use kv_client::{Txn, compare, op};
@@ -17,6 +17,8 @@ pub const OLDER_THAN_CA: &str = "/_rmachine/cluster/exposed/older-than-ca";
 pub const RECIPIENT: &str = "/_rmachine/cluster/exposed/recipient";
 /// The value is the id of the access key that the bucket had before the last rotation.
 pub const BUCKET_KEY: &str = "/_rmachine/cluster/exposed/bucket-key";
+/// The value is the fingerprint of the CA that the last saved recovery key has.
+pub const RECOVERY_KEY: &str = "/_rmachine/cluster/exposed/recovery-key";
 
 impl Cluster {
     /// Notes that a machine which has the present keys is no longer a manager.

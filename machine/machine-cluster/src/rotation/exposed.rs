@@ -7,7 +7,7 @@ use backup_core::{SETTINGS_KEY, Settings};
 use machine_control::context::Context;
 use machine_control::failure::{self, Failure};
 use machine_types::MachineName;
-use swarm_node::exposed::{BUCKET_KEY, MANAGER, OLDER_THAN_CA, PREFIX, RECIPIENT};
+use swarm_node::exposed::{BUCKET_KEY, MANAGER, OLDER_THAN_CA, PREFIX, RECIPIENT, RECOVERY_KEY};
 
 use crate::connection::{Connection, TIMEOUT};
 use crate::keys;
@@ -18,6 +18,18 @@ pub(crate) fn note_lost_manager(context: &Context, cluster: &MachineName) {
     let store = Connection::open(context, cluster, TIMEOUT).map_err(Failure::from);
     let noted = store.and_then(|store| store.membership(async |store| store.note_former_manager().await));
     failure::warn(noted.map_err(|failure| failure.within("`status` will not remind you to rotate the keys")));
+}
+
+/// Notes that a recovery key with the present CA has been saved. A failure is printed as a warning.
+pub(crate) fn note_recovery_key(context: &Context, cluster: &MachineName) {
+    let Some(ca) = keys::ca_fingerprint(&context.store.cluster(cluster)) else { return };
+    let store = Connection::open(context, cluster, TIMEOUT).map_err(Failure::from);
+    let noted = store.and_then(|store| {
+        store.membership(async |store| Ok(store.client().put(RECOVERY_KEY, ca).await.map(drop)?))
+    });
+    failure::warn(
+        noted.map_err(|failure| failure.within("`status` will not say when this key is out of date")),
+    );
 }
 
 /// Describes the keys that should be replaced, each with its command. Only administrators get any, and only while a
@@ -32,10 +44,17 @@ pub fn notes(context: &Context, cluster: &MachineName, kv: &Kv) -> Vec<String> {
     }
     let stored = kv.get_prefix(SETTINGS_KEY).unwrap_or_default();
     let settings = stored.get(SETTINGS_KEY.as_bytes()).and_then(|json| serde_json::from_slice(json).ok());
-    describe(cluster, &marks, &settings.unwrap_or_default())
+    let ca = keys::ca_fingerprint(&context.store.cluster(cluster)).unwrap_or_default();
+    describe(cluster, &marks, &settings.unwrap_or_default(), &ca)
 }
 
-fn describe(cluster: &MachineName, marks: &BTreeMap<Vec<u8>, Vec<u8>>, settings: &Settings) -> Vec<String> {
+/// `ca` is the fingerprint of the cluster's present CA.
+fn describe(
+    cluster: &MachineName,
+    marks: &BTreeMap<Vec<u8>, Vec<u8>>,
+    settings: &Settings,
+    ca: &str,
+) -> Vec<String> {
     let has = |mark: &str| marks.contains_key(mark.as_bytes());
     let is = |mark: &str, value: &str| marks.get(mark.as_bytes()).is_some_and(|it| it == value.as_bytes());
     let rotate = format!("`rmachine cluster rotate --cluster {cluster}` replaces them");
@@ -46,6 +65,12 @@ fn describe(cluster: &MachineName, marks: &BTreeMap<Vec<u8>, Vec<u8>>, settings:
     } else if has(OLDER_THAN_CA) {
         notes.push(format!(
             "keys of the cluster's secrets or of its Kubernetes are older than its CA: {rotate}"
+        ));
+    }
+    if has(RECOVERY_KEY) && !is(RECOVERY_KEY, ca) {
+        notes.push(format!(
+            "the recovery key predates the last rotation, and no longer opens the cluster: \
+             `rmachine cluster recovery-key --cluster {cluster} NEW-FILE` saves one that does"
         ));
     }
     let Some(upload) = &settings.upload else { return notes };
@@ -79,9 +104,10 @@ mod tests {
             let bucket = Bucket::new("s3://b/p".parse().unwrap(), key.into(), "secret".into());
             let mut settings = Settings::default();
             settings.upload = Some(Upload::new(bucket, recipient).unwrap());
-            describe(&"prod".parse().unwrap(), &marks.collect(), &settings).join("\n")
+            describe(&"prod".parse().unwrap(), &marks.collect(), &settings, "new-ca").join("\n")
         };
-        let rotated = [(RECIPIENT, "age1old"), (BUCKET_KEY, "old")];
+        let rotated = [(RECIPIENT, "age1old"), (BUCKET_KEY, "old"), (RECOVERY_KEY, "new-ca")];
+        assert!(notes(&[(RECOVERY_KEY, "old-ca")], "age1new", "new").contains("recovery-key --cluster prod"));
         assert_eq!(notes(&rotated, "age1new", "new"), "");
         assert!(notes(&rotated, "age1old", "new").contains("backups set --cluster prod --recipient"));
         assert!(notes(&rotated, "age1new", "old").contains("backups set --cluster prod --to s3://b/p"));

@@ -148,7 +148,7 @@ impl Rotation<'_> {
         let observation = quorum::require_majority(self.context, &record)?;
         self.check_former_members()?;
         let mut losses = vec![
-            "all other workstations and users (CI jobs too), Prometheus, and the holders of join tokens"
+            "all other workstations and users (CI jobs too), Prometheus, and the holders of join tokens or a recovery key"
                 .to_owned(),
         ];
         for name in record.members.keys() {

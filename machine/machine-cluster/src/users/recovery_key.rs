@@ -108,7 +108,9 @@ pub fn save(context: &Context, name: &MachineName, file: &Path) -> Result<(), Fa
         ))
         .hint("choose another file, and keep an older key for as long as you keep older backups"));
     }
-    Ok(machine_store::write_atomic(file, key.text().as_bytes(), 0o600)?)
+    machine_store::write_atomic(file, key.text().as_bytes(), 0o600)?;
+    crate::rotation::exposed::note_recovery_key(context, name);
+    Ok(())
 }
 
 /// Gives this storage path the cluster's own keys and its machines, under the name `name`. `manager` is the host of a

@@ -76,6 +76,23 @@ fn a_second_recovery_takes_the_newest_data_and_not_what_the_first_left() {
 
 #[test]
 #[ignore = "needs root: `cargo xtask test` provides for it"]
+fn a_recovery_also_removes_a_manager_that_the_workstation_has_forgotten() {
+    let story = Story { machines: "a b c", prepare: |_| {}, ..RECOVER };
+    let Some(cloud) = story.start() else { return };
+    cloud.ok("rmachine cluster recovery-key prod prod.key; rmachine kill -f b c; rmachine rm -y b");
+    cloud.ok("rmachine cluster recover -f prod");
+    cloud.eventually(r#"test "$(rmachine ssh a docker node ls --format {{.Hostname}})" = a"#);
+    cloud.eventually("rmachine status --cluster prod");
+    cloud.ok("rmachine rm -y c");
+    assert_eq!(cloud.ok("rmachine ls -q"), "a");
+
+    cloud.prints("rmachine cluster rotate -f prod", "the recovery key predates the last rotation");
+    cloud.ok("rmachine cluster recovery-key prod new.key");
+    cloud.eventually("rmachine status --cluster prod > status; ! grep 'recovery key' status");
+}
+
+#[test]
+#[ignore = "needs root: `cargo xtask test` provides for it"]
 fn a_colleague_repeats_an_interrupted_restore_of_older_images() {
     let Some(cloud) = RESTORE.start() else { return };
     // The installed program is a script. Like release 0.5.0, it now refuses the flag.
