@@ -127,24 +127,25 @@ impl Listing {
         }
         let recorded_on = |machine: &String| {
             let mut all = self.volumes.iter().map(|status| &status.volume);
-            all.find(|other| other.name == volume.name && other.hostname == *machine)
+            // A new machine may have the name of this volume's lost machine.
+            all.find(|other| other.id != volume.id && other.name == volume.name && other.hostname == *machine)
         };
         // The advice must never be to remove the volume that more services use.
         let is_lesser =
             |machine: &&String| recorded_on(machine).is_none_or(|it| it.users.len() <= volume.users.len());
         if let Some(other) = status.duplicates.iter().find(is_lesser) {
-            let reason = format!(
-                "it is on {}, but there is other data under the same name on {}",
-                volume.hostname,
-                status.duplicates.join(", ")
-            );
+            let other_data =
+                format!("there is other data under the same name on {}", status.duplicates.join(", "));
+            let (reason, is_right) = match loss {
+                Some(_) => (other_data, "its backup".to_owned()),
+                None => (format!("it is on {}, but {other_data}", volume.hostname), volume.hostname.clone()),
+            };
             let removal = match recorded_on(other) {
                 Some(recorded) => command_for(recorded, "rm", ""),
                 None => format!("`rmachine ssh {other} docker volume rm {}`", volume.name),
             };
             let remedy = format!(
-                "if {} has the right data, copy what you need from {other}, and run {removal}",
-                volume.hostname
+                "if {is_right} has the right data, copy what you need from {other}, and run {removal}"
             );
             add(ProblemKind::Duplicate, reason, remedy);
         }

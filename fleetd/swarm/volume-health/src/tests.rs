@@ -158,3 +158,18 @@ fn of_two_volumes_of_one_name_the_one_with_fewer_services_is_given_up() {
     assert!(listing.problems(&shared, "", NOW)[0].remedy.ends_with("`rmachine volume rm data@b`"));
     assert_eq!(listing.problems(&stale, "", NOW), []);
 }
+
+#[test]
+fn a_lost_volume_is_not_taken_for_its_duplicate_on_a_new_machine_of_the_same_name() {
+    let mut lost = healthy();
+    lost.condition = Condition::MachineRemoved;
+    lost.duplicates.push(lost.volume.hostname.clone());
+    let mut stray = healthy();
+    stray.volume.id = "v2".into();
+    stray.volume.users.clear();
+    let listing = Listing::new(vec![lost.clone(), stray], TWICE_A_DAY);
+    assert_eq!(
+        listing.problems(&lost, "", NOW)[1].remedy,
+        "if its backup has the right data, copy what you need from a, and run `rmachine volume rm v2`"
+    );
+}
