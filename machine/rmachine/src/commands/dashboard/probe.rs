@@ -6,6 +6,7 @@ use std::time::Duration;
 use dashboard::{Health, PowerAction, Probe, Status};
 use hostos_api::Report;
 use machine_control::failure::Failure;
+use machine_control::joined::provider;
 use machine_control::machine::Machine;
 use machine_control::{diagnosis, engine};
 use machine_core::files;
@@ -37,6 +38,13 @@ fn examine(store: &Store, name: &MachineName, is_member: bool) -> Result<Option<
     }
     if let Some(problem) = diagnosis::lost_disk(&machine) {
         return Err(Failure::new(problem));
+    }
+    if state == State::Stopped
+        && !provider::is_computer(&machine)
+        && let Some(advice) = diagnosis::start_by_hand(&machine)
+    {
+        let status = Status::new(Health::Failed, "stopped").because("It is off, or cannot be reached.");
+        return Ok(Some(status.remedy(advice)));
     }
     let log = std::fs::read_to_string(machine.place.dir.join(files::REPORT)).unwrap_or_default();
     let reports: Vec<_> = log.lines().filter_map(Report::from_line).collect();

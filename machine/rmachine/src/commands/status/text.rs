@@ -65,7 +65,7 @@ pub(super) fn print(seen: &Value) {
     for note in seen["Updates"].as_array().into_iter().flatten() {
         say!("update: {}", text(note));
     }
-    let scope = if seen["VolumeBackups"].is_array() { " (the store only)" } else { "" };
+    let scope = if seen["VolumeBackups"].is_array() { " (of the store)" } else { "" };
     for (place, time) in seen["Backups"].as_object().into_iter().flatten() {
         let minutes =
             (OffsetDateTime::now_utc().unix_timestamp() - time.as_i64().unwrap_or_default()).max(0) / 60;
