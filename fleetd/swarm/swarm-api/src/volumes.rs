@@ -400,6 +400,9 @@ pub struct MoveRequest {
 #[non_exhaustive]
 pub struct RestoreRequest {
     pub backup: Backup,
+    /// The id of the volume that the backup was taken of, if that is an earlier volume than the one to restore.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub source_id: String,
     /// The receiving machine's id or host name. If it is empty, the volume stays on its machine, or a manager chooses
     /// another if that machine was removed.
     pub to: String,

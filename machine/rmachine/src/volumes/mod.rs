@@ -3,6 +3,7 @@
 
 pub(crate) mod backup;
 pub(crate) mod departure;
+pub(crate) mod history;
 pub(crate) mod lost;
 pub(crate) mod select;
 pub(crate) mod watch;
@@ -12,7 +13,7 @@ use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, SystemTime};
 
 use http::Method;
-use machine_cluster::kv::Kv;
+use machine_cluster::kv::{Kv, eventually};
 use machine_cluster::{cluster, joined};
 use machine_control::context::Context;
 use machine_control::failure::Failure;
@@ -33,6 +34,8 @@ const CHANGE_TIMEOUT: Duration = Duration::from_secs(30);
 const BUCKET_TIMEOUT: Duration = Duration::from_secs(120);
 /// The timeout of a request for which a manager reads all directories of a backup.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(300);
+/// How long a restored store may take to give up the machines of its backup.
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A client for the volumes of one cluster.
 pub(crate) struct Volumes<'a> {
@@ -66,6 +69,25 @@ impl<'a> Volumes<'a> {
 
     pub(crate) fn list(&self) -> Result<Listing, Failure> {
         self.list_if_supported()?.ok_or_else(|| self.too_old())
+    }
+
+    /// Lists the volumes once a restored store has noticed which of their machines are gone.
+    pub(crate) fn list_after_restore(&self) -> Result<Listing, Failure> {
+        let machines = self.machines()?;
+        let is_expected_in_vain = |status: &&VolumeStatus| {
+            status.condition != Condition::MachineRemoved
+                && !machines.iter().any(|(_, id)| is_same_machine(id, &status.volume.machine))
+        };
+        eventually(self.context, SETTLE_TIMEOUT, || {
+            let listing = self.list()?;
+            match listing.volumes.iter().find(is_expected_in_vain) {
+                Some(status) => Err(Failure::new(format!(
+                    "the cluster still expects its former machine {}",
+                    status.volume.hostname
+                ))),
+                None => Ok(listing),
+            }
+        })
     }
 
     /// Returns the volume with this id, if it has a record.

@@ -2,10 +2,11 @@
 
 use machine_control::failure::Failure;
 use swarm_api::Timestamp;
-use swarm_api::volumes::{Backup, Volume};
+use swarm_api::volumes::{Backup, SavedVolume, Volume};
 use time::format_description::well_known::Rfc3339;
 use time::macros::format_description;
 use time::{OffsetDateTime, PrimitiveDateTime};
+use volume_health::Listing;
 
 /// Returns whether `word` is the volume's `NAME`, `NAME@MACHINE` or id. A claim's `NAMESPACE/NAME` counts as a name.
 pub(crate) fn is_named(volume: &Volume, word: &str) -> bool {
@@ -74,6 +75,16 @@ pub(crate) fn successor<'a>(lost: &'a Volume, saved: &'a [Volume]) -> Option<&'a
     successors.max_by_key(|it| it.created_at)
 }
 
+/// Returns the volumes of a bucket whose place `volume` has taken, and that the cluster no longer has.
+pub(crate) fn predecessors<'a>(
+    volume: &Volume,
+    saved: &'a [SavedVolume],
+    listing: &Listing,
+) -> Vec<&'a SavedVolume> {
+    let is_listed = |id: &str| listing.volumes.iter().any(|status| status.volume.id == id);
+    saved.iter().filter(|old| volume.may_succeed(&old.volume) && !is_listed(&old.volume.id)).collect()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -89,6 +100,25 @@ mod tests {
         assert_eq!(id("logs@b").unwrap(), None);
         assert_eq!(id("dat").unwrap(), None);
         assert!(id("data").unwrap_err().hint.contains("data@b (id data-on-b"));
+    }
+
+    #[test]
+    fn a_predecessor_has_the_same_name_and_has_ended_before() {
+        let created = |name, machine, time| {
+            let mut status = example(name, machine);
+            status.volume.created_at = Timestamp(time);
+            status
+        };
+        let [present, listed] = [created("data", "a", 5), created("data", "b", 1)];
+        let gone = [created("data", "c", 1), created("data", "d", 9), created("logs", "a", 1)];
+        let saved = Vec::from_iter(gone.iter().chain([&present, &listed]).map(|status| {
+            let mut saved = SavedVolume::default();
+            saved.volume = status.volume.clone();
+            saved
+        }));
+        let listing = Listing::new(vec![present.clone(), listed], Default::default());
+        let found = predecessors(&present.volume, &saved, &listing);
+        assert_eq!(Vec::from_iter(found.iter().map(|it| it.volume.id.as_str())), ["data-on-c"]);
     }
 
     #[test]

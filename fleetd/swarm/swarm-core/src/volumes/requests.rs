@@ -86,9 +86,12 @@ impl<'a> Requests<'a> {
     pub fn restore_volume(mut self, id: &str, request: &RestoreRequest) -> Result<Accepted> {
         let mut volume = self.subject_of_restore(id, request)?;
         let mut source = BackupSource::default();
-        id.clone_into(&mut source.volume_id);
+        source.volume_id = if request.source_id.is_empty() { id } else { &request.source_id }.to_owned();
         source.backup = request.backup.clone();
-        refuse_if(!is_id(&source.backup.snapshot), "the request names no backup")?;
+        refuse_if(
+            !is_id(&source.volume_id) || !is_id(&source.backup.snapshot),
+            "the request names no backup",
+        )?;
         if !request.new_name.is_empty() {
             let claim = self.records.all().find(|other| other.claim == request.new_name).cloned();
             volume = claim.map_or_else(|| self.copy_of(&volume, &request.new_name), Ok)?;

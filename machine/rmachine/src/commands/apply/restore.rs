@@ -172,20 +172,7 @@ fn restore_volumes(run: &Run<'_>, is_confirmed: bool) -> Result<(), Failure> {
     let context = run.context;
     let volumes = eventually(context, ANSWER_TIMEOUT, || Volumes::of(context, run.cluster))?;
     let machines = volumes.machines()?;
-    let records = eventually(context, ANSWER_TIMEOUT, || {
-        let records = volumes.list()?.volumes;
-        let is_member = |id: &str| machines.iter().any(|(_, own)| crate::volumes::is_same_machine(own, id));
-        match records
-            .iter()
-            .find(|it| it.condition != Condition::MachineRemoved && !is_member(&it.volume.machine))
-        {
-            Some(status) => Err(Failure::new(format!(
-                "the cluster still expects its former machine {}",
-                status.volume.hostname
-            ))),
-            None => Ok(records),
-        }
-    })?;
+    let records = volumes.list_after_restore()?.volumes;
     let saved = Vec::from_iter(volumes.saved()?.into_iter().map(|saved| saved.volume));
     let mounted = super::volumes::mounted_names(run);
     let selection = select(&records, &saved, &mounted);

@@ -13,7 +13,7 @@ use volume_health::{Listing, age};
 
 use crate::commands::format::Format;
 use crate::table::align;
-use crate::volumes::{self, Volumes, now, select, watch};
+use crate::volumes::{self, Volumes, history, now, select, watch};
 
 /// Flags of `volume restore`.
 #[derive(Debug, Args)]
@@ -59,20 +59,22 @@ pub(super) fn run(volumes: &Volumes<'_>, listing: &Listing, args: &Restore) -> R
     let mut request = RestoreRequest::default();
     let volume = match present {
         Some(status) => status.volume.clone(),
-        None => request.saved.insert(in_bucket(volumes, &args.volume, args.key.is_some())?).clone(),
+        None => request.saved.insert(in_bucket(volumes, &args.volume)?).clone(),
     };
-    if let Some(key) = &args.key {
-        unlock(volumes, &volume, key)?;
-    }
-    let backups = volumes.backups(&volume.id)?;
+    let keys = args.key.as_deref();
+    let history =
+        history::of(volumes, listing, &volume, &args.volume, |it| unlock(volumes, it, &args.volume, keys))?;
+    let backups = Vec::from_iter(history.iter().map(|entry| entry.backup.clone()));
     request.backup = select::backup(&backups, args.at).cloned().ok_or_else(|| match backups.first() {
         Some(oldest) => Failure::new(format!("{} has no backup that is so old", volume.title()))
             .hint(format!("its oldest backup is from {}", select::format_time(oldest.time))),
-        None => Failure::new(format!("{} has no backup", volume.title())).hint(format!(
-            "{} lists all volumes in the bucket, including earlier ones of the same name",
-            volumes.command("backups")
-        )),
+        None => Failure::new(format!("{} has no backup", volume.title()))
+            .hint(format!("{} lists all volumes in the bucket", volumes.command("backups"))),
     })?;
+    let mut earlier = history.iter().filter(|entry| entry.volume_id != volume.id);
+    if let Some(entry) = earlier.clone().find(|entry| entry.backup == request.backup) {
+        request.source_id.clone_from(&entry.volume_id);
+    }
     request.new_name = args.new_name.clone().unwrap_or_default();
     request.to = args.to.as_ref().map(|to| super::machine_id(volumes, to)).transpose()?.unwrap_or_default();
     if let Some(running) = under_way(listing, &volume, &request) {
@@ -89,6 +91,16 @@ pub(super) fn run(volumes: &Volumes<'_>, listing: &Listing, args: &Restore) -> R
     match listing.volumes.iter().find(|it| Some(&it.volume.claim) == args.new_name.as_ref()) {
         Some(claim) => eprintln!("{}", consequence(&claim.volume, Some(claim), "")),
         None => eprintln!("{}", consequence(&volume, present, &request.new_name)),
+    }
+    if !request.source_id.is_empty() {
+        eprintln!("That backup is of an earlier volume of this name.");
+    } else if let (Some(history::Entry { backup, .. }), None) = (earlier.next_back(), args.at) {
+        eprintln!(
+            "WARNING: This volume replaced another of its name {} ago. `--at {}` restores that one's last backup ({}) instead.",
+            age(volume.created_at, now()),
+            select::format_time(backup.time),
+            volumes::size(backup.bytes)
+        );
     }
     if listing.copies_of(&volume).is_some() && request.new_name.is_empty() {
         eprintln!("WARNING: Both of its copies are deleted, and are built again from the restored data.");
@@ -148,21 +160,22 @@ fn consequence(volume: &Volume, present: Option<&VolumeStatus>, new_name: &str) 
 pub(super) fn list(volumes: &Volumes<'_>, listing: &Listing, args: &Backups) -> Result<(), Failure> {
     let mut lines = Vec::new();
     if let Some(word) = &args.volume {
-        let id = match super::find(listing, word)? {
-            Some(status) => status.volume.id.clone(),
-            None => in_bucket(volumes, word, false)?.id,
+        let volume = match super::find(listing, word)? {
+            Some(status) => status.volume.clone(),
+            None => in_bucket(volumes, word)?,
         };
-        let backups = volumes.backups(&id)?;
+        let history = history::of(volumes, listing, &volume, word, |it| unlock(volumes, it, word, None))?;
         if args.format.is_json() {
-            let rows = backups
-                .iter()
-                .map(|it| json!({ "Time": it.time, "Size": it.bytes, "Snapshot": it.snapshot }));
+            let rows = history.iter().map(|history::Entry { volume_id, backup }| {
+                json!({ "Time": backup.time, "Size": backup.bytes, "Snapshot": backup.snapshot, "VolumeId": volume_id })
+            });
             say!("{:#}", Value::from_iter(rows));
             return Ok(());
         }
         lines.push(["TIME", "AGE", "SIZE", "SNAPSHOT"].map(str::to_owned).to_vec());
-        lines.extend(backups.iter().map(|backup| {
-            let snapshot = format!("{:.8}", backup.snapshot);
+        lines.extend(history.iter().map(|history::Entry { volume_id, backup }| {
+            let origin = if *volume_id == volume.id { "" } else { " (earlier volume)" };
+            let snapshot = format!("{:.8}{origin}", backup.snapshot);
             vec![
                 select::format_time(backup.time),
                 age(backup.time, now()),
@@ -196,7 +209,7 @@ pub(super) fn list(volumes: &Volumes<'_>, listing: &Listing, args: &Backups) -> 
 }
 
 /// Returns the bucket's record of the volume that `word` names.
-fn in_bucket(volumes: &Volumes<'_>, word: &str, has_key: bool) -> Result<Volume, Failure> {
+fn in_bucket(volumes: &Volumes<'_>, word: &str) -> Result<Volume, Failure> {
     let missing = format!("cluster `{}` has no volume `{word}`", volumes.cluster);
     let saved = volumes
         .saved()
@@ -208,15 +221,15 @@ fn in_bucket(volumes: &Volumes<'_>, word: &str, has_key: bool) -> Result<Volume,
             volumes.command("backups")
         ))
     })?;
-    if !has_key && saved.iter().any(|saved| saved.volume.id == found.id && saved.is_locked) {
-        return Err(Failure::new(format!("another cluster took the backups of {}", found.title()))
-            .hint(format!("{} opens them", volumes.command(&format!("restore {word} --key FILE")))));
-    }
     Ok(found.clone())
 }
 
 /// Decrypts the password of a volume's backups on this workstation, which the private key never leaves.
-fn unlock(volumes: &Volumes<'_>, volume: &Volume, file: &Path) -> Result<(), Failure> {
+fn unlock(volumes: &Volumes<'_>, volume: &Volume, word: &str, file: Option<&Path>) -> Result<(), Failure> {
+    let file = file.ok_or_else(|| {
+        Failure::new(format!("another cluster took the backups of {}", volume.title()))
+            .hint(format!("{} opens them", volumes.command(&format!("restore {word} --key FILE"))))
+    })?;
     let keys = read_key(file)?;
     volumes.unlock(&volume.id, |encrypted| {
         backup_store::volumes::decrypt_password(encrypted, &keys).map_err(|error| {

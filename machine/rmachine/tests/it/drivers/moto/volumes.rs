@@ -45,6 +45,7 @@ fn data_survives_moves_removals_and_the_loss_of_everything() {
     a_rehearsal_leaves_the_original_alone(&cloud);
     everything_is_lost(&cloud);
     a_named_volume_is_given_up(&cloud);
+    a_deleted_volume_returns_into_its_successor(&cloud);
 }
 
 /// Returns the line of a cluster file that defines the anchor `server`.
@@ -241,6 +242,21 @@ fn a_named_volume_is_given_up(cloud: &Cloud) {
     cloud.ok("rmachine cluster leave --destroy-volume shop_uploads --destroy-volume shop_thumbs@c c");
     assert_eq!(cloud.ok("rmachine volume ls | awk 'NR > 1 { print $1, $2 }'"), "shop_pgdata a\nshop_state a");
     service_reads(cloud, "rmachine", "newer");
+}
+
+fn a_deleted_volume_returns_into_its_successor(cloud: &Cloud) {
+    cloud.ok("rmachine volume backup shop_pgdata; rmachine ssh a docker service scale -d shop_db=0");
+    let last = cloud.ok("rmachine volume backups shop_pgdata | awk 'END { print $1 }'");
+    cloud.eventually("rmachine volume rm shop_pgdata --destroy-volume shop_pgdata");
+    cloud.eventually("rmachine ssh a 'docker container prune -f; docker volume rm shop_pgdata'");
+    cloud.ok("sleep 1; rmachine ssh a docker service scale -d shop_db=1");
+    cloud.eventually("rmachine volume backup shop_pgdata");
+
+    cloud.prints("rmachine volume backups shop_pgdata", "(earlier volume)");
+    cloud.prints("! echo n | rmachine volume restore shop_pgdata", "restores that one's last backup");
+    cloud.ok(&format!("rmachine volume restore -y shop_pgdata --at {last}"));
+    service_reads(cloud, "rmachine", "newer");
+    cloud.ok("rmachine volume backup shop_pgdata");
 }
 
 fn import_image(cloud: &Cloud, rmachine: &str, machines: &str) {
