@@ -110,6 +110,7 @@ fn a_recovery_removes_the_lost_managers_and_changes_nothing_else() {
         (MEMBERS, "b", &member("b", "0b")),
         (MANAGERS, "a", "10.0.0.1"),
         (MANAGERS, "b", "10.0.0.2"),
+        (ROLES, "b", r#""manager""#),
         (NODES, "a", &node("a", "manager")),
         (NODES, "b", &node("b", "manager")),
     ]);
