@@ -32,6 +32,16 @@ pub(crate) fn note_recovery_key(context: &Context, cluster: &MachineName) {
     );
 }
 
+/// Returns whether uploads were encrypted for `recipient` before the last rotation.
+pub fn is_former_recipient(
+    context: &Context,
+    cluster: &MachineName,
+    recipient: &str,
+) -> Result<bool, Failure> {
+    let marks = Kv::of(context, cluster)?.get_prefix(RECIPIENT)?;
+    Ok(marks.get(RECIPIENT.as_bytes()).is_some_and(|former| former == recipient.as_bytes()))
+}
+
 /// Describes the keys that should be replaced, each with its command. Only administrators get any, and only while a
 /// member of `kv` answers.
 pub fn notes(context: &Context, cluster: &MachineName, kv: &Kv) -> Vec<String> {

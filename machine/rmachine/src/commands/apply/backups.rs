@@ -11,6 +11,7 @@ use apply_core::{Kind, Object};
 use backup_core::{Bucket, Location, Settings, Upload, parse_every};
 use clap::Args;
 use machine_cluster::backups;
+use machine_cluster::rotation::exposed;
 use machine_control::failure::Failure;
 
 use super::input::{Input, without_usage};
@@ -78,6 +79,14 @@ pub(super) fn read(input: &Input) -> Result<Option<Settings>, Failure> {
 pub(super) fn observe(run: &Run<'_>) -> Result<Object, Failure> {
     let mut present = backups::settings(run.context, run.cluster)?;
     check_omissions(&present, run.cluster.as_str(), |key| has_key(run.input, key))?;
+    let wanted = run.input.backups.as_ref().and_then(|settings| settings.upload.as_ref());
+    if let (Some(wanted), Some(upload)) = (wanted, &present.upload)
+        && wanted.recipient != upload.recipient
+        && exposed::is_former_recipient(run.context, run.cluster, &wanted.recipient)?
+    {
+        return Err(Failure::new("`backups` has the recipient that the last rotation has replaced")
+            .hint(format!("write `recipient: {}`", upload.recipient)));
+    }
     if let (Some(upload), false) = (&mut present.upload, has_key(run.input, "volumes")) {
         upload.volumes = true;
     }

@@ -46,6 +46,7 @@ fn data_survives_moves_removals_and_the_loss_of_everything() {
     everything_is_lost(&cloud);
     a_named_volume_is_given_up(&cloud);
     a_deleted_volume_returns_into_its_successor(&cloud);
+    the_file_does_not_undo_a_rotation(&cloud);
 }
 
 /// Returns the line of a cluster file that defines the anchor `server`.
@@ -257,6 +258,12 @@ fn a_deleted_volume_returns_into_its_successor(cloud: &Cloud) {
     cloud.ok(&format!("rmachine volume restore -y shop_pgdata --at {last}"));
     service_reads(cloud, "rmachine", "newer");
     cloud.ok("rmachine volume backup shop_pgdata");
+}
+
+fn the_file_does_not_undo_a_rotation(cloud: &Cloud) {
+    cloud.ok("rmachine cluster rotate -f prod --recipient $(rmachine cluster backups keygen new.key)");
+    cloud.ok("sed -i '/\\[c\\]/d' cluster.yaml");
+    cloud.prints(&format!("! {APPLY}"), "the recipient that the last rotation has replaced");
 }
 
 fn import_image(cloud: &Cloud, rmachine: &str, machines: &str) {
