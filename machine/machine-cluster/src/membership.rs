@@ -124,6 +124,8 @@ pub struct Departure {
     machines: Vec<MachineName>,
     /// Whether to skip the store, because it has no majority or all its members are leaving.
     silently: bool,
+    /// Whether the store has no majority, and keeps members from which it can be recovered.
+    lacks_majority: bool,
     /// The manager with the newest data, if the last managers leave while workers stay.
     last_copy: Option<MachineName>,
     /// Whether these are the last machines of a cluster of servers, whose store is saved if a manager answers.
@@ -266,6 +268,7 @@ fn examine(
         let silently = all_voters_go || !quorum.has_majority();
         departures.push(Departure {
             last_copy,
+            lacks_majority: !all_voters_go && !quorum.has_majority(),
             is_forced: force,
             ..Departure::new(record.name, quorum.removal_order(&leaving), silently)
         });
@@ -289,6 +292,7 @@ impl Departure {
             cluster,
             machines,
             silently,
+            lacks_majority: false,
             last_copy: None,
             ends_cluster: false,
             is_forced: false,
@@ -328,6 +332,12 @@ impl Departure {
         {
             // Scripts remove whole clusters in this way, so a failure does not stop them.
             machine_control::failure::warn(backup::save_last_copy(context, &self.cluster, manager));
+        }
+        if self.lacks_majority {
+            eprintln!(
+                "hint: the store still lists these machines; `rmachine cluster recover --cluster {}` continues without them",
+                self.cluster
+            );
         }
         if self.silently
             || !record.members.iter().any(|(name, it)| it.complete && !self.machines.contains(name))

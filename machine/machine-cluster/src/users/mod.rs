@@ -134,6 +134,11 @@ pub fn remove(context: &Context, cluster: &MachineName, name: &str) -> Result<()
             );
         }
     }
+    for former in crate::detached::machines(context, cluster).unwrap_or_default() {
+        eprintln!(
+            "warning: the former member `{former}` keeps the user's access until it reaches the cluster"
+        );
+    }
     if self::name(&context.store.cluster(cluster)).as_deref() != Some(name) {
         failure::warn(exchange_removals(context, cluster, &kv));
     }

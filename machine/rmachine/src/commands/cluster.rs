@@ -279,7 +279,12 @@ pub(crate) fn run(context: &Context, args: &ClusterArgs) -> Result<ExitCode, Fai
         Action::Start(args) => power::start(context, args),
         Action::Stop(args) => power::stop(context, args),
         Action::Recover(args) => {
-            recover::recover_from(context, &args.name, args.from.as_ref(), args.planned.consent(), bring_up)
+            let consent = args.planned.consent();
+            let code = recover::recover_from(context, &args.name, args.from.as_ref(), consent, bring_up)?;
+            if !consent.is_dry_run {
+                crate::volumes::after_loss::report(context, &args.name);
+            }
+            Ok(code)
         }
         Action::Backup(args) => backup::backup(context, args),
         Action::Backups(args) => backups::run(context, args),

@@ -1,6 +1,7 @@
 //! A cluster's volumes, as the workstation sees and changes them. The managers store and perform every operation, so a
 //! command only requests one and then watches it.
 
+pub(crate) mod after_loss;
 pub(crate) mod backup;
 pub(crate) mod departure;
 pub(crate) mod history;

@@ -24,12 +24,19 @@ pub(crate) fn find<'a>(
         return Ok(found.first().copied());
     }
     let describe = |volume: &&Volume| {
-        let backup = super::last_backup(volume, super::now());
-        format!("{}@{} (id {}, last backup: {backup})", volume.title(), volume.hostname, volume.id)
+        format!("{}@{} (id {}, {})", volume.title(), volume.hostname, volume.id, describe_backup(volume))
     };
     let lines: Vec<_> = found.iter().map(describe).collect();
+    let is_one_machine = found.iter().all(|volume| volume.hostname == found[0].hostname);
+    let choice = if is_one_machine { "the id" } else { "NAME@MACHINE, or the id" };
     Err(Failure::new(format!("there are {} volumes named `{word}`", found.len()))
-        .hint(format!("write NAME@MACHINE, or the id:\n  {}", lines.join("\n  "))))
+        .hint(format!("write {choice}:\n  {}", lines.join("\n  "))))
+}
+
+/// Describes a volume's last backup, so that the user can tell it from another volume of the same name.
+pub(crate) fn describe_backup(volume: &Volume) -> String {
+    let size = volume.last_backup.as_ref().map(|backup| format!(", {}", super::size(backup.bytes)));
+    format!("last backup: {}{}", super::last_backup(volume, super::now()), size.unwrap_or_default())
 }
 
 /// Returns the newest backup that is not newer than `at`. Times are compared in whole seconds, as they are shown.

@@ -221,16 +221,19 @@ fn restore_volumes(run: &Run<'_>, is_confirmed: bool) -> Result<(), Failure> {
             failure.hint("change that, for example with `docker service update`, and repeat this command")
         );
     }
-    let ask_which = |(old, newer): &(Volume, String)| {
+    let ask_which = |(old, newer): &(Volume, Volume)| {
         let command = |verb: &str, id: &str| volumes.command(&format!("{verb} {id}"));
         Failure::new(format!(
             "volume {} was created again after the store's backup, so its services wait",
             old.title()
         ))
         .hint(format!(
-            "run {} for the newer data, or {} for the older; then repeat this command",
-            command("restore", newer),
-            command("restore", &old.id)
+            "run {} for the original volume ({}), or {} for the one that was created again ({}); then repeat this \
+             command",
+            command("restore", &old.id),
+            select::describe_backup(saved.iter().find(|it| it.id == old.id).unwrap_or(old)),
+            command("restore", &newer.id),
+            select::describe_backup(newer)
         ))
     };
     Failure::join(selection.replaced.iter().map(ask_which).collect()).map_or(Ok(()), Err)?;
@@ -296,7 +299,7 @@ struct Selection {
     /// The volumes that an interrupted run has begun to restore.
     under_way: Vec<Volume>,
     /// The volumes that were deleted and created again after the store's backup, each with the id of the newer one.
-    replaced: Vec<(Volume, String)>,
+    replaced: Vec<(Volume, Volume)>,
     /// The names of the volumes that services wait for, and that have no backup.
     lacking: Vec<String>,
     notes: Vec<String>,
@@ -318,7 +321,7 @@ fn select(records: &[VolumeStatus], saved: &[Volume], mounted: &BTreeSet<String>
         } else if *condition == Condition::MachineRemoved {
             let request = saved.iter().find(|saved| saved.id == volume.id).and_then(request_for);
             if let Some(newer) = select::successor(volume, saved) {
-                selection.replaced.push((volume.clone(), newer.id.clone()));
+                selection.replaced.push((volume.clone(), newer.clone()));
                 continue;
             }
             match request {
@@ -424,6 +427,6 @@ mod tests {
         let bucket = [saved("old", 1), saved("newer", 5)];
         let selection = select(&[lost], &bucket, &BTreeSet::from(["rows".to_owned()]));
         assert!(selection.restores.is_empty());
-        assert_eq!(selection.replaced[0].1, bucket[1].id);
+        assert_eq!(selection.replaced[0].1.id, bucket[1].id);
     }
 }

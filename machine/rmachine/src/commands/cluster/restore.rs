@@ -7,14 +7,13 @@ use clap::Args;
 use machine_cluster::backups::source::{ApplicationKeys, Fetched};
 use machine_cluster::{backups, cluster, moved, restore};
 use machine_control::context::Context;
-use machine_control::failure::{self, Failure};
+use machine_control::failure::Failure;
 use machine_control::machine::Machine;
 use machine_types::MachineName;
-use volume_health::ProblemKind;
 
 use super::bucket::{self, Provider};
 use crate::commands::force::Replacing;
-use crate::volumes::{Volumes, now};
+use crate::volumes::after_loss;
 
 /// Flags of `cluster restore`.
 #[derive(Debug, Args)]
@@ -53,27 +52,9 @@ pub(super) fn run(context: &Context, args: &Restore) -> Result<ExitCode, Failure
         );
     }
     if !args.planned.consent().is_dry_run {
-        failure::warn(
-            report_lost_volumes(context, name).map_err(|it| it.within("its volumes are not checked")),
-        );
+        after_loss::report(context, name);
     }
     Ok(code)
-}
-
-/// Names the volumes that the restored store knows, but whose data no machine has.
-fn report_lost_volumes(context: &Context, cluster: &MachineName) -> Result<(), Failure> {
-    let volumes = Volumes::of(context, cluster)?;
-    if volumes.list_if_supported()?.is_none() {
-        return Ok(());
-    }
-    let listing = volumes.list_after_restore()?;
-    for status in &listing.volumes {
-        let problems = listing.problems(status, cluster.as_str(), now());
-        for problem in problems.iter().filter(|problem| problem.kind == ProblemKind::Lost) {
-            eprintln!("warning: volume {}: {}: {}", status.volume.title(), problem.reason, problem.remedy);
-        }
-    }
-    Ok(())
 }
 
 fn fetch(context: &Context, args: &Restore) -> Result<Fetched, Failure> {

@@ -117,6 +117,7 @@ fn with_known_machines(context: &Context, name: &MachineName) -> Result<Report, 
     let mut unfinished = machine_cluster::unfinished::problems(context, name, &kv);
     unfinished.extend(fleet.updates.problem(name));
     unfinished.extend(fleet.updates.removal_problem());
+    unfinished.extend(crate::volumes::after_loss::on_former_members(context, name, &fleet.volume_records));
     let mut kubernetes_problems = Vec::new();
     // Errors are ignored here, because a store or an engine that does not answer is reported as a problem.
     let safety = serving.and_then(|member| facts::gather(context, name, member, older).ok().flatten());

@@ -10,7 +10,7 @@ use volume_health::Listing;
 
 use crate::commands::format::Format;
 use crate::table::align;
-use crate::volumes::{self, Volumes};
+use crate::volumes::{self, Volumes, after_loss};
 
 /// Flags of `volume ls`.
 #[derive(Debug, Args)]
@@ -40,6 +40,9 @@ pub(super) fn run(volumes: &Volumes<'_>, listing: &Listing, args: &List) -> Resu
             vec![["NAME", "MACHINE", "STATE", "SIZE", "USERS", "LAST BACKUP"].map(str::to_owned).to_vec()];
         lines.extend(listing.volumes.iter().map(|status| row(status, copies(status), size(status), now)));
         put!("{}", align(&lines));
+    }
+    for line in after_loss::on_former_members(volumes.context, &volumes.cluster, listing) {
+        eprintln!("warning: {line}");
     }
     for status in &listing.volumes {
         for problem in listing.problems(status, cluster, now) {

@@ -1,5 +1,6 @@
 //! Tests restores and recoveries whose machines misbehave: they are cut off, restart, or have lost or older data.
 
+use super::super::IMPORT_BUSYBOX;
 use super::stories::{RECOVER, RESTORE, Story};
 use super::{Cut, DELIVERED, FIRST, SECOND};
 
@@ -79,7 +80,8 @@ fn a_second_recovery_takes_the_newest_data_and_not_what_the_first_left() {
 fn a_recovery_also_removes_a_manager_that_the_workstation_has_forgotten() {
     let story = Story { machines: "a b c", prepare: |_| {}, ..RECOVER };
     let Some(cloud) = story.start() else { return };
-    cloud.ok("rmachine cluster recovery-key prod prod.key; rmachine kill -f b c; rmachine rm -y b");
+    cloud.ok("rmachine cluster recovery-key prod prod.key; rmachine kill -f b c");
+    cloud.prints("rmachine rm -y b", "`rmachine cluster recover --cluster prod` continues without them");
     cloud.ok("rmachine cluster recover -f prod");
     cloud.eventually(r#"test "$(rmachine ssh a docker node ls --format {{.Hostname}})" = a"#);
     cloud.eventually("rmachine status --cluster prod");
@@ -89,6 +91,29 @@ fn a_recovery_also_removes_a_manager_that_the_workstation_has_forgotten() {
     cloud.prints("rmachine cluster rotate -f prod", "the recovery key predates the last rotation");
     cloud.ok("rmachine cluster recovery-key prod new.key");
     cloud.eventually("rmachine status --cluster prod > status; ! grep 'recovery key' status");
+}
+
+#[test]
+#[ignore = "needs root: `cargo xtask test` provides for it"]
+fn a_former_manager_returns_with_its_volume() {
+    let story = Story { machines: "a b c", prepare: |_| {}, ..RECOVER };
+    let Some(cloud) = story.start() else { return };
+    cloud.ok(&format!("rmachine ssh c '{IMPORT_BUSYBOX}'; rmachine cluster user add prod eve --role admin"));
+    cloud.eventually(
+        "rmachine ssh a docker service create -d --no-resolve-image --name db --constraint node.hostname==c \
+         --mount source=data,target=/data box busybox sleep 1h",
+    );
+    let in_db = |command| format!("rmachine ssh c 'docker exec $(docker ps -qf name=db) busybox {command}'");
+    cloud.eventually(&in_db("touch /data/written"));
+
+    let advice = "`rmachine cluster join --cluster prod c` brings that back";
+    cloud.prints("rmachine kill -f b c; rmachine cluster recover -f prod", advice);
+    cloud.prints("! rmachine status --cluster prod", advice);
+    cloud.prints("rmachine cluster user rm prod eve", "the former member `c` keeps the user's access");
+    cloud.prints("rmachine start c; ! rmachine volume restore -y data", "its machine `c` still runs");
+    cloud.ok("rmachine cluster join prod c");
+    cloud.eventually("rmachine status --cluster prod");
+    cloud.eventually(&in_db("ls /data/written"));
 }
 
 #[test]
