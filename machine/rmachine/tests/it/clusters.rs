@@ -284,7 +284,7 @@ fn without_a_majority_every_command_says_how_many_run_and_what_to_type() {
     let status = demo.here.run(&["status", "--cluster", "demo"]);
     assert!(status.code == 1 && sentence.iter().all(|part| status.out.contains(part)), "{}", status.out);
     demo.refused(&["cluster", "recover", "demo", "--from", "x"], &["its members are a, b, c"]);
-    demo.refused(&["cluster", "recover", "demo", "--from", "a"], &["b, c leave it", "--from a -f"]);
+    demo.refused(&["cluster", "recover", "demo", "--from", "a"], &["(b, c) leave it", "--from a -f"]);
 }
 
 #[test]
