@@ -12,7 +12,20 @@ use test_kit::{Daemon, Wait};
 const MACHINES: [&str; 3] = ["a", "b", "c"];
 const LOOPS_PER_CPU: usize = 4;
 const LIMIT: Duration = Duration::from_secs(900);
-const STACK: &str = include_str!("../../../xtask/src/demo/compose.yaml");
+/// The demo's services without its replicated volume, which one machine cannot hold. Older Docker clients need `version`.
+const STACK: &str = r#"version: "3.8"
+services:
+  web:
+    image: localhost/busybox
+    command: /bin/busybox httpd -f -h /etc
+    ports: ["8080:80"]
+    stop_grace_period: 0s
+    deploy: { replicas: 3, restart_policy: { delay: 0s } }
+  cache:
+    image: localhost/busybox
+    command: /bin/busybox httpd -f -h /dev/shm
+    stop_grace_period: 0s
+"#;
 const UNIT: &str = "[Service]\nExecStart=/bin/sleep 1d\n";
 
 #[test]
