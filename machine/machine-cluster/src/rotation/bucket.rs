@@ -10,6 +10,7 @@ use machine_control::failure::Failure;
 use swarm_node::cluster::Cluster as Swarm;
 use swarm_node::exposed::{BUCKET_KEY, RECIPIENT};
 
+use super::exposed::former_recipient_key;
 use super::{Rotation, exposed};
 use crate::backups;
 use crate::kv::Kv;
@@ -32,6 +33,7 @@ pub(super) fn note_keys(rotation: &Rotation<'_>) -> Result<(), Failure> {
         store.client().put(BUCKET_KEY, upload.bucket.access_key_id).await?;
         // A colleague's interrupted rotation may have set the new recipient.
         if rotation.recipient != Some(upload.recipient.as_str()) {
+            store.client().put(former_recipient_key(&upload.recipient), "").await?;
             store.client().put(RECIPIENT, upload.recipient).await?;
         }
         Ok(())

@@ -32,14 +32,19 @@ pub(crate) fn note_recovery_key(context: &Context, cluster: &MachineName) {
     );
 }
 
-/// Returns whether uploads were encrypted for `recipient` before the last rotation.
+/// Returns the key of the mark which says that uploads were encrypted for `recipient` before some rotation.
+pub(super) fn former_recipient_key(recipient: &str) -> String {
+    format!("{RECIPIENT}/{recipient}")
+}
+
+/// Returns whether uploads were encrypted for `recipient` before a rotation.
 pub fn is_former_recipient(
     context: &Context,
     cluster: &MachineName,
     recipient: &str,
 ) -> Result<bool, Failure> {
-    let marks = Kv::of(context, cluster)?.get_prefix(RECIPIENT)?;
-    Ok(marks.get(RECIPIENT.as_bytes()).is_some_and(|former| former == recipient.as_bytes()))
+    let key = former_recipient_key(recipient);
+    Ok(Kv::of(context, cluster)?.get_prefix(&key)?.contains_key(key.as_bytes()))
 }
 
 /// Describes the keys that should be replaced, each with its command. Only administrators get any, and only while a

@@ -84,7 +84,7 @@ pub(super) fn observe(run: &Run<'_>) -> Result<Object, Failure> {
         && wanted.recipient != upload.recipient
         && exposed::is_former_recipient(run.context, run.cluster, &wanted.recipient)?
     {
-        return Err(Failure::new("`backups` has the recipient that the last rotation has replaced")
+        return Err(Failure::new("`backups` has a recipient that a rotation has replaced")
             .hint(format!("write `recipient: {}`", upload.recipient)));
     }
     if let (Some(upload), false) = (&mut present.upload, has_key(run.input, "volumes")) {
