@@ -124,8 +124,8 @@ pub struct Departure {
     machines: Vec<MachineName>,
     /// Whether to skip the store, because it has no majority or all its members are leaving.
     silently: bool,
-    /// Whether the store has no majority, and keeps members from which it can be recovered.
-    lacks_majority: bool,
+    /// Whether managers leave a store that has no majority, and that keeps members from which it can be recovered.
+    needs_recovery: bool,
     /// The manager with the newest data, if the last managers leave while workers stay.
     last_copy: Option<MachineName>,
     /// Whether these are the last machines of a cluster of servers, whose store is saved if a manager answers.
@@ -223,10 +223,9 @@ fn examine(
             }
             Err(failure) => return Err(failure),
         };
-        let all_voters_go = quorum
-            .voters
-            .iter()
-            .all(|voter| voter.machine.as_ref().is_some_and(|machine| leaving.contains(machine)));
+        let voters = quorum.voters.iter().filter_map(|voter| voter.machine.as_ref());
+        let leaving_voters = voters.filter(|machine| leaving.contains(machine)).count();
+        let all_voters_go = leaving_voters == quorum.voters.len();
         if !all_voters_go && quorum.removing_ends_it(&leaving) {
             let words: Vec<&str> = leaving.iter().map(MachineName::as_str).collect();
             let words = words.join(" ");
@@ -268,7 +267,7 @@ fn examine(
         let silently = all_voters_go || !quorum.has_majority();
         departures.push(Departure {
             last_copy,
-            lacks_majority: !all_voters_go && !quorum.has_majority(),
+            needs_recovery: leaving_voters > 0 && !all_voters_go && !quorum.has_majority(),
             is_forced: force,
             ..Departure::new(record.name, quorum.removal_order(&leaving), silently)
         });
@@ -292,7 +291,7 @@ impl Departure {
             cluster,
             machines,
             silently,
-            lacks_majority: false,
+            needs_recovery: false,
             last_copy: None,
             ends_cluster: false,
             is_forced: false,
@@ -333,9 +332,9 @@ impl Departure {
             // Scripts remove whole clusters in this way, so a failure does not stop them.
             machine_control::failure::warn(backup::save_last_copy(context, &self.cluster, manager));
         }
-        if self.lacks_majority {
+        if self.needs_recovery {
             eprintln!(
-                "hint: the store still lists these machines; `rmachine cluster recover --cluster {}` continues without them",
+                "hint: the store still lists these managers; `rmachine cluster recover --cluster {}` continues without them",
                 self.cluster
             );
         }
