@@ -134,11 +134,13 @@ pub fn remove(context: &Context, cluster: &MachineName, name: &str) -> Result<()
             );
         }
     }
-    for former in crate::detached::machines(context, cluster).unwrap_or_default() {
-        eprintln!(
-            "warning: the former member `{former}` keeps the user's access until it reaches the cluster"
-        );
-    }
+    failure::warn(crate::detached::machines(context, cluster).map(|former| {
+        for name in former {
+            eprintln!(
+                "warning: the former member `{name}` keeps the user's access until it reaches the cluster"
+            );
+        }
+    }));
     if self::name(&context.store.cluster(cluster)).as_deref() != Some(name) {
         failure::warn(exchange_removals(context, cluster, &kv));
     }

@@ -176,6 +176,7 @@ fn remove(volumes: &Volumes<'_>, status: &VolumeStatus, args: &Remove) -> Result
         return Err(Failure::new(format!("volume {} belongs to Kubernetes", volume.title()))
             .hint(format!("`{command}` gives it up")));
     }
+    volumes::after_loss::check_former_holder(volumes, volume)?;
     eprintln!(
         "About to forget volume {name} of {machine} (last backup: {})",
         volumes::last_backup(volume, volumes::now())

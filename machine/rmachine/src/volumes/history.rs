@@ -30,10 +30,17 @@ pub(crate) fn of(
             .collect())
     };
     // A damaged record of another volume must not prevent this one's restore.
-    let saved = volumes.saved().unwrap_or_else(|failure| {
-        failure::warn(Err(failure.within("could not look for earlier volumes of this name")));
-        Vec::new()
-    });
+    let saved = match volumes.saved() {
+        Ok(saved) => saved,
+        Err(failure) => {
+            failure::warn(Err(failure.within("could not look for earlier volumes of this name")));
+            // Without the list, only an attempt shows whether the backups are locked.
+            return entries(&volume.id).or_else(|failure| match unlock(volume) {
+                Ok(()) => entries(&volume.id),
+                Err(_) => Err(failure),
+            });
+        }
+    };
     if saved.iter().any(|it| it.volume.id == volume.id && it.is_locked) {
         unlock(volume)?;
     }

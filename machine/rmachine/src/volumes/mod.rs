@@ -15,7 +15,7 @@ use std::time::{Duration, SystemTime};
 
 use http::Method;
 use machine_cluster::kv::{Kv, eventually};
-use machine_cluster::{cluster, joined};
+use machine_cluster::{cluster, joined, users};
 use machine_control::context::Context;
 use machine_control::failure::Failure;
 use machine_control::machine::Machine;
@@ -57,10 +57,12 @@ impl<'a> Volumes<'a> {
 
     /// Connects to the managers, and fails if the cluster has no quorum.
     pub(crate) fn of(context: &'a Context, cluster: &MachineName) -> Result<Self, Failure> {
-        Self::if_serving(context, cluster)?.ok_or_else(|| {
-            Failure::new(format!("no manager of cluster `{cluster}` can take the request"))
-                .hint(format!("see `rmachine status --cluster {cluster}`"))
-        })
+        if let Some(volumes) = Self::if_serving(context, cluster)? {
+            return Ok(volumes);
+        }
+        users::check_credential(context, cluster)?;
+        Err(Failure::new(format!("no manager of cluster `{cluster}` can take the request"))
+            .hint(format!("see `rmachine status --cluster {cluster}`")))
     }
 
     /// Lists the volumes. Returns `None` if the managers are too old to keep records of them.

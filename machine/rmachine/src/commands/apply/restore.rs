@@ -21,7 +21,7 @@ use volume_health::age;
 use super::input::Input;
 use super::observe::ANSWER_TIMEOUT;
 use super::{Run, converge, stacks};
-use crate::volumes::{Volumes, now, select, watch};
+use crate::volumes::{Volumes, after_loss, now, select, watch};
 
 /// How long the managers may refuse a restore, while the restored swarm gets to know its new machines.
 const START_TIMEOUT: Duration = Duration::from_secs(60);
@@ -177,6 +177,7 @@ fn restore_volumes(run: &Run<'_>, is_confirmed: bool) -> Result<(), Failure> {
     let mounted = super::volumes::mounted_names(run);
     let selection = select(&records, &saved, &mounted);
     for (volume, request) in &selection.restores {
+        after_loss::check_former_holder(&volumes, volume)?;
         run.out.effect(format_args!(
             "volume: {} is restored from its backup of {} ago",
             volume.title(),

@@ -1,13 +1,11 @@
 //! `rmachine volume restore` and `volume backups`. Both also find a volume that only the bucket still knows.
 
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
 use clap::Args;
 use machine_cluster::backups::source::read_key;
 use machine_control::confirm::ask;
 use machine_control::failure::Failure;
-use machine_types::State;
 use serde_json::{Value, json};
 use swarm_api::Timestamp;
 use swarm_api::volumes::{Condition, Phase, RestoreRequest, Volume, VolumeStatus};
@@ -16,8 +14,6 @@ use volume_health::{Listing, age};
 use crate::commands::format::Format;
 use crate::table::align;
 use crate::volumes::{self, Volumes, after_loss, history, now, select, watch};
-
-const STATE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Flags of `volume restore`.
 #[derive(Debug, Args)]
@@ -66,9 +62,11 @@ pub(super) fn run(volumes: &Volumes<'_>, listing: &Listing, args: &Restore) -> R
         None => request.saved.insert(in_bucket(volumes, &args.volume)?).clone(),
     };
     if args.new_name.is_none() {
-        check_former_holder(volumes, &volume)?;
+        after_loss::check_former_holder(volumes, &volume)?;
     }
     let keys = args.key.as_deref();
+    // A wrong file is an error even if no backup needs the key.
+    keys.map(read_key).transpose()?;
     let history =
         history::of(volumes, listing, &volume, &args.volume, |it| unlock(volumes, it, &args.volume, keys))?;
     let backups = Vec::from_iter(history.iter().map(|entry| entry.backup.clone()));
@@ -125,21 +123,6 @@ pub(super) fn run(volumes: &Volumes<'_>, listing: &Listing, args: &Restore) -> R
         return Err(Failure::new("nothing was restored").hint("`--yes` skips the question"));
     }
     watch::transfer(volumes, &volumes.start_restore(&volume.id, &request)?)
-}
-
-/// Fails if a former member with the volume's data runs, and warns if there is one that does not.
-fn check_former_holder(volumes: &Volumes<'_>, volume: &Volume) -> Result<(), Failure> {
-    let Some(holder) = after_loss::former_holder(volumes.context, &volumes.cluster, volume) else {
-        return Ok(());
-    };
-    let advice = after_loss::advice(&volumes.cluster, &holder);
-    if !matches!(holder.state(STATE_TIMEOUT), Ok(State::Running)) {
-        eprintln!("warning: {advice}");
-        return Ok(());
-    }
-    let name = &holder.record.name;
-    Err(Failure::new(format!("{} is not restored, because its machine `{name}` still runs", volume.title()))
-        .hint(format!("{advice}\nhint: to restore the backup instead, first run `rmachine rm {name}`")))
 }
 
 /// Returns the volume that an earlier run of the same command is still filling.

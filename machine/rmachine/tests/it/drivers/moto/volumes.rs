@@ -119,6 +119,7 @@ fn a_backup_undoes_a_mistake(cloud: &Cloud) {
     write(cloud, "shop_pgdata", "mistake");
     cloud.prints("! echo n | rmachine volume restore shop_pgdata", "replaces its present data on b");
     cloud.prints("! rmachine volume restore shop_pgdata --at 48h", "no backup that is so old");
+    cloud.prints("! rmachine volume restore -y shop_pgdata --key cluster.yaml", "is not a key file");
     cloud.ok(&format!("rmachine volume restore -y shop_pgdata --at {first} --as earlier"));
     assert_eq!(read(cloud, "rmachine", "earlier"), "first");
     service_reads(cloud, "rmachine", "mistake");
@@ -163,7 +164,11 @@ fn a_rehearsal_leaves_the_original_alone(cloud: &Cloud) {
         "rmachine kvctl put {address} ''; rmachine cluster backups now prod; rmachine kvctl del {address}"
     ));
     cloud.prints(&format!("! rmachine {RESTORE} --rehearsal"), "it is not a rehearsal");
-    let before = cloud.ok(LIST_BUCKET);
+    // The original may still be backing up the volume that it has just restored, or pruning that volume's backups.
+    cloud.eventually(&format!(
+        "{LIST_BUCKET} > listing; sleep 5; {LIST_BUCKET} | cmp listing; ! grep /locks/ listing"
+    ));
+    let before = cloud.ok("cat listing");
     cloud.ok(
         "sed '/\\[a\\]/d; s/\\[c\\], role: worker/[r]/; s/^name: prod/name: copy/' cluster.yaml > copy.yaml
          echo 'addresses: [10.7.0.50]' >> copy.yaml; rmachine -s copy apply -y --machines-only copy.yaml",
@@ -261,9 +266,13 @@ fn a_deleted_volume_returns_into_its_successor(cloud: &Cloud) {
 }
 
 fn the_file_does_not_undo_a_rotation(cloud: &Cloud) {
-    cloud.ok("rmachine cluster rotate -f prod --recipient $(rmachine cluster backups keygen new.key)");
+    for key in ["second.key", "third.key"] {
+        cloud.ok(&format!(
+            "rmachine cluster rotate -f prod --recipient $(rmachine cluster backups keygen {key})"
+        ));
+    }
     cloud.ok("sed -i '/\\[c\\]/d' cluster.yaml");
-    cloud.prints(&format!("! {APPLY}"), "the recipient that the last rotation has replaced");
+    cloud.prints(&format!("! {APPLY}"), "a recipient that a rotation has replaced");
 }
 
 fn import_image(cloud: &Cloud, rmachine: &str, machines: &str) {

@@ -191,6 +191,7 @@ fn every_administrator_has_the_creators_commands() {
     cloud.eventually("rmachine -s former ssh a true");
     cloud.ok("rmachine cluster user rm prod kim");
     cloud.eventually("rmachine -s former ssh a true 2>&1 | grep 'ask an administrator for a new token'");
+    cloud.eventually("rmachine -s former volume ls 2>&1 | grep 'ask an administrator for a new token'");
     cloud.eventually("rmachine ssh a true");
 
     only_destroy_destroys(&cloud);

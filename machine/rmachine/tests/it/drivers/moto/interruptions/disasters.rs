@@ -111,6 +111,7 @@ fn a_former_manager_returns_with_its_volume() {
     cloud.prints("! rmachine status --cluster prod", advice);
     cloud.prints("rmachine cluster user rm prod eve", "the former member `c` keeps the user's access");
     cloud.prints("rmachine start c; ! rmachine volume restore -y data", "its machine `c` still runs");
+    cloud.prints("! rmachine volume rm data --destroy-volume data", "its machine `c` still runs");
     cloud.ok("rmachine cluster join prod c");
     cloud.eventually("rmachine status --cluster prod");
     cloud.eventually(&in_db("ls /data/written"));
