@@ -186,7 +186,9 @@ impl Client {
         &self.inner.interruptions
     }
 
-    pub(crate) fn request_timeout(&self) -> Duration {
+    /// Returns how long a request may take at present. [`Client::allow_requests`] changes that.
+    #[must_use]
+    pub fn request_timeout(&self) -> Duration {
         let allowed = Duration::from_millis(self.inner.allowed_ms.load(Ordering::Relaxed));
         self.inner.config.request_timeout.max(allowed)
     }

@@ -31,9 +31,12 @@ use crate::mirror::Mirror;
 use crate::{Control, Result};
 
 const DEADLINE: Duration = Duration::from_secs(20);
-/// The time limit of a request to a slow store, in multiples of [`DEADLINE`]. The store counts as slow rather than
-/// unavailable for as long as it has a leader.
-const MAX_PERIODS: u32 = 6;
+/// The time limit of a request to a slow store. The store counts as slow rather than unavailable for as long as it has
+/// a leader.
+const SLOW_DEADLINE: Duration = Duration::from_secs(120);
+/// How many calls to the store may time out before a request asks whether the store is slow or unavailable.
+const CALLS_PER_PERIOD: u32 = 4;
+const LEADER_POLL_INTERVAL: Duration = Duration::from_secs(1);
 const TOO_SLOW: &str = "The swarm's store has a leader, but did not finish the request in two minutes. The managers \
     may be overloaded. A change may still take effect: check that before you repeat the command.";
 const RETRY_DELAY: Duration = Duration::from_millis(100);
@@ -233,21 +236,37 @@ impl Control {
         }
     }
 
-    /// Waits until a request should time out, and returns the error for that request. It waits for one period of
-    /// `DEADLINE`, and for further periods while the store has a leader, up to `MAX_PERIODS` in total. The check for a
-    /// leader is made in the second half of each period, so that an election that began together with the request has
-    /// time to finish.
+    /// Waits until a request should time out, and returns the error for that request. It waits for one period, which
+    /// grows with the swarm's timeouts, and for further periods while the store has a leader, up to [`SLOW_DEADLINE`].
+    /// The leader is looked for in the second half of each period, so that an election that began together with the
+    /// request has time to finish.
     async fn wait_while_store_has_leader(&self) -> ApiError {
-        for _ in 0..MAX_PERIODS {
-            let deadline = Instant::now() + DEADLINE;
-            tokio::time::sleep(DEADLINE / 2).await;
-            let status = tokio::time::timeout_at(deadline, until_answered(|| self.client.status())).await;
-            tokio::time::sleep_until(deadline).await;
-            if !matches!(status, Ok(Ok(status)) if status.leader != 0) {
-                return unavailable("deadline has elapsed");
+        let end = Instant::now() + SLOW_DEADLINE;
+        loop {
+            let period = self
+                .client
+                .request_timeout()
+                .saturating_mul(CALLS_PER_PERIOD)
+                .clamp(DEADLINE, SLOW_DEADLINE / 2);
+            let deadline = Instant::now() + period;
+            let check = async {
+                tokio::time::sleep(period / 2).await;
+                let leader = tokio::time::timeout_at(deadline, self.until_store_has_leader()).await;
+                tokio::time::sleep_until(deadline).await;
+                leader.is_ok()
+            };
+            match tokio::time::timeout_at(end, check).await {
+                Ok(true) => {}
+                Ok(false) => return unavailable("deadline has elapsed"),
+                Err(_) => return ApiError::rpc(503, "Unavailable", TOO_SLOW),
             }
         }
-        ApiError::rpc(503, "Unavailable", TOO_SLOW)
+    }
+
+    async fn until_store_has_leader(&self) {
+        while !self.client.status().await.is_ok_and(|status| status.leader != 0) {
+            tokio::time::sleep(LEADER_POLL_INTERVAL).await;
+        }
     }
 
     /// Builds the transaction for a user's changes. `mark` becomes the value of the serial.

@@ -117,6 +117,14 @@ fn a_slow_store_delays_commands_and_loses_nothing() {
     });
     assert_eq!(converged(&[&node]), before);
     assert!(!node.log().contains("machine lost its lease"), "{}", node.log());
+
+    // With the default timeouts, a change would fail after 20 s.
+    node.must(&format!("kill -STOP {kvd}"));
+    std::thread::scope(|scope| {
+        scope.spawn(|| node.must(&format!("sleep 25; kill -CONT {kvd}")));
+        node.must("docker service update -d --label-add stalled=yes web");
+    });
+    assert_eq!(node.must("docker service inspect --format '{{.Spec.Labels.stalled}}' web"), "yes");
 }
 
 #[test]
